@@ -32,9 +32,9 @@ pub async fn watch(writer: &Client, watcher: &Client) -> Result<String, Failure>
     let mut watch = watcher.watch(KeyRange::prefix("key-"), WatchOptions::default()).await?;
     let latencies = Histogram::new();
     for number in 0..WATCHED_PUTS {
-        let begun = Instant::now();
+        let started = Instant::now();
         futures::try_join!(writer.put(key(0), value(number)), watch.recv())?;
-        latencies.record(begun.elapsed());
+        latencies.record(started.elapsed());
     }
     watcher.close().await;
     Ok(format!("{{{}}}", latencies.json_fields()))
@@ -73,7 +73,8 @@ async fn fill<const N: usize>(
 async fn audit(client: &Client, is_accounts: bool) -> Result<String, Failure> {
     let range = KeyRange::prefix(if is_accounts { "account/" } else { "key-" });
     let mut scan = client.scan(range, ScanOptions::default()).await?;
-    let (mut audit, mut number) = (Audit::default(), 0);
+    let mut audit = Audit::default();
+    let mut number = 0;
     while let Some(items) = scan.next_page().await? {
         for item in items {
             let value: &[u8] = item.record.value.as_bytes();

@@ -107,7 +107,8 @@ async fn prepare(
     operation: Operation,
     options: Options,
 ) -> Result<Vec<Client>, Failure> {
-    let (first, mut tasks) = (Client::connect(ticket).await?, JoinSet::new());
+    let first = Client::connect(ticket).await?;
+    let mut tasks = JoinSet::new();
     for start in 0..PRELOAD_IN_FLIGHT as u64 {
         let client = first.clone();
         tasks.spawn(async move {

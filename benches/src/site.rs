@@ -90,7 +90,8 @@ impl Store for Client {
                 self.call("bank", "transfer", "account", &args).await?;
             }
             Operation::Query => {
-                let (args, at) = ([account(number)], Default::default());
+                let args = [account(number)];
+                let at = Default::default();
                 Box::pin(self.query("bank", "balance", "account", &args, at)).await?;
             }
         }

@@ -81,7 +81,8 @@ pub struct Arguments {
 
 impl Arguments {
     pub fn read() -> Option<Arguments> {
-        let (mut words, mut given) = (std::env::args().skip(1), BTreeMap::new());
+        let mut words = std::env::args().skip(1);
+        let mut given = BTreeMap::new();
         let command = words.next().filter(|it| !it.starts_with('-'))?;
         while let Some(name) = words.next() {
             given.insert(name, words.next()?);
@@ -149,7 +150,8 @@ impl Load {
             }
         }
         let [next, late, checksum] = Default::default();
-        let (latencies, warm) = (Histogram::new(), Instant::now() + options.warm_up);
+        let latencies = Histogram::new();
+        let warm = Instant::now() + options.warm_up;
         Arc::new(Load { operation, options, warm, next, ranks, latencies, late, checksum })
     }
 
@@ -176,7 +178,8 @@ impl Load {
 
     /// Maps a counter to the number of a key.
     fn choose(&self, counter: u64) -> u64 {
-        let (random, keys) = (spread(counter ^ spread(self.options.seed)), self.options.keys);
+        let random = spread(counter ^ spread(self.options.seed));
+        let keys = self.options.keys;
         let Some(total) = self.ranks.last() else { return random % keys };
         let point = random as f64 / u64::MAX as f64 * total;
         self.ranks.partition_point(|sum| *sum < point) as u64 * SCATTER % keys
@@ -186,7 +189,9 @@ impl Load {
     /// if it is late, so a stall is included in the latency of all the operations that it delays.
     async fn work(self: Arc<Self>, store: impl Store) -> Result<(), Failure> {
         let Options { keys, warm_up, time, rate, .. } = self.options;
-        let (start, end, mut now) = (self.warm - warm_up, self.warm + time, Instant::now());
+        let start = self.warm - warm_up;
+        let end = self.warm + time;
+        let mut now = Instant::now();
         loop {
             let number = self.next.fetch_add(1, Relaxed);
             let offset = rate.map(|rate| Duration::from_secs_f64(number as f64 / rate as f64));
@@ -311,7 +316,8 @@ impl Histogram {
     }
 
     pub fn percentile_ms(&self, percent: u64) -> f32 {
-        let (rank, mut seen) = (self.count().saturating_sub(1) * percent / 100, 0);
+        let rank = self.count().saturating_sub(1) * percent / 100;
+        let mut seen = 0;
         let bucket = self.0.iter().position(|bucket| {
             seen += bucket.load(Relaxed);
             seen > rank

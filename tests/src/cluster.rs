@@ -22,8 +22,8 @@ pub fn to_node(request: &Request) -> Bytes {
 }
 
 /// Decodes a node's response.
-pub fn from_node(answer: &[u8]) -> Response {
-    decode::<Timed<Response>>(answer).unwrap().message
+pub fn from_node(response: &[u8]) -> Response {
+    decode::<Timed<Response>>(response).unwrap().message
 }
 
 /// A cluster whose nodes can be stopped and started one by one.

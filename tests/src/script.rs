@@ -32,7 +32,7 @@
 //! upload NAME TEXT   stores TEXT as a component; see `script/names.rs` for aliases
 //! timer NAME ...     see `script/timers.rs`
 //! changes            prints the change log; see `script/changes.rs`
-//! found N shards ... creates a placement map; see `script/placement.rs`
+//! bootstrap N shards ... creates a placement map; see `script/placement.rs`
 //! ```
 //!
 //! In a statement, `%bytes:N` expands to N `x` bytes. The file format follows goldenscript (E.
@@ -182,7 +182,7 @@ impl Runner {
             "timers" => timers::timers(world),
             "changes" => changes::changes(world),
             "retain" => changes::retain(world, rest),
-            "found" => self.found(rest),
+            "bootstrap" => self.bootstrap(rest),
             "map" | "arrive" | "down" | "up" | "add-node" | "remove-node" | "move"
             | "rebalance" => self.of_cluster(word, rest),
             _ => self.attempts.proceed(world, word, rest),
@@ -190,8 +190,8 @@ impl Runner {
         Some(lines)
     }
 
-    fn found(&mut self, words: &str) -> Vec<String> {
-        match Cluster::found(&mut self.world, words) {
+    fn bootstrap(&mut self, words: &str) -> Vec<String> {
+        match Cluster::bootstrap(&mut self.world, words) {
             Ok(cluster) => self.cluster.insert(cluster).print(),
             Err(lines) => lines,
         }
@@ -202,7 +202,7 @@ impl Runner {
         match word {
             "map" => cluster.print(),
             "arrive" => cluster.arrive(rest),
-            "down" | "up" => cluster.answer(word, rest),
+            "down" | "up" => cluster.respond(word, rest),
             _ => cluster.change(word, rest),
         }
     }

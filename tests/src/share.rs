@@ -54,9 +54,9 @@ impl Share {
         start(self.index)..start(self.index + 1)
     }
 
-    /// Returns true if the list item at index `place` belongs to this share.
-    pub fn has(self, place: usize) -> bool {
-        place as u64 % self.of == self.index
+    /// Returns true if the list item at index `position` belongs to this share.
+    pub fn has(self, position: usize) -> bool {
+        position as u64 % self.of == self.index
     }
 
     /// Returns the environment variable assignment that makes `make test` and `make sim` run
@@ -106,9 +106,9 @@ mod tests {
             all.sort_unstable();
             assert!(all.into_iter().eq(1..1 + count), "{count} seeds");
         }
-        for place in 0..14 {
-            let takers = (900..900 + SHARES).filter(|n| Share::of_commit(*n).has(place));
-            assert_eq!(takers.count(), 1, "bug {place}");
+        for position in 0..14 {
+            let takers = (900..900 + SHARES).filter(|n| Share::of_commit(*n).has(position));
+            assert_eq!(takers.count(), 1, "bug {position}");
         }
     }
 

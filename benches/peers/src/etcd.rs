@@ -134,10 +134,10 @@ pub async fn watch(address: &str) -> Result<String> {
     // The first message confirms the watch.
     receive(&mut events).await?;
     for number in 0..WATCHED_PUTS {
-        let begun = Instant::now();
+        let started = Instant::now();
         writer.call("Put", &put(&key(0), &value(number))).await?;
         check_value(number, nested(&receive(&mut events).await?, &[11, 2, 5])?)?;
-        latencies.record(begun.elapsed());
+        latencies.record(started.elapsed());
     }
     Ok(format!("{{{}}}", latencies.json_fields()))
 }

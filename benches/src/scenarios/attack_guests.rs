@@ -153,7 +153,8 @@ pub fn attacks() -> Vec<Attack> {
         add(format!("once: {name}"), plain(&format!("(func) {core} (func (export \"run\"))")));
     }
     let mut add = |name: &str, ty: &str, arg| {
-        let (name, text) = (format!("once: {name}"), echo(ty));
+        let name = format!("once: {name}");
+        let text = echo(ty);
         all.push(Attack { name, text, args: Some(arg) });
     };
     let numbers = (0..60_000u64).map(|at| Val::U64(at << 56)).collect();
@@ -222,7 +223,8 @@ fn large() -> impl Iterator<Item = Attack> {
     ];
     let long = format!(r#"(component (@custom "p" "{}")"#, "x".repeat(COMPONENT_BYTES_MAX));
     all.into_iter().map(move |(name, text)| {
-        let (name, text) = (format!("once: large, {name}"), text.replacen("(component", &long, 1));
+        let name = format!("once: large, {name}");
+        let text = text.replacen("(component", &long, 1);
         Attack { name, text, args: None }
     })
 }

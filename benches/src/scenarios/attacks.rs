@@ -102,7 +102,8 @@ fn state() -> Result<Model, Failure> {
     let mut model = Model::new();
     let one = Revision::new(1);
     let mut set = |key: String, value: Vec<u8>| -> Result<(), Failure> {
-        let (value, version) = (Value::new(value)?, Version::new(1));
+        let value = Value::new(value)?;
+        let version = Version::new(1);
         let lease = LeaseId::NONE;
         let record = Record { value, version, create_revision: one, mod_revision: one, lease };
         model.set(&Key::try_from(key.as_str())?, record);

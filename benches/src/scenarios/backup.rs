@@ -86,7 +86,8 @@ async fn fill(client: &Client) -> Result<(), Failure> {
             }
             some = some.write(format!("{{{}}}/{batch:06}/{number:03}", batch % 64), value);
         }
-        let (client, some) = (client.clone(), some.build()?);
+        let client = client.clone();
+        let some = some.build()?;
         writes.spawn(async move { client.commit(some).await.map(drop) });
         while writes.len() > 16 {
             writes.join_next().await.ok_or("a write is in progress")???;

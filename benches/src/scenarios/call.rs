@@ -81,7 +81,9 @@ fn compare(
     calls: u64,
     work: impl Fn(&WasmFunctions, u64) -> Result<u64, Failure>,
 ) -> Result<(), Failure> {
-    let (engines, mut rounds, mut fuel) = ([engine(false)?, engine(true)?], [vec![], vec![]], 0);
+    let engines = [engine(false)?, engine(true)?];
+    let mut rounds = [vec![], vec![]];
+    let mut fuel = 0;
     for _ in 0..ROUNDS {
         for (functions, rounds) in engines.iter().zip(&mut rounds) {
             let start = Instant::now();

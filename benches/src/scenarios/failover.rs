@@ -36,11 +36,11 @@ pub fn measure() -> Result<(), Failure> {
             let leader = site.cluster.leader()?;
             let killed = Instant::now();
             site.cluster.kill(&[leader])?;
-            let answers = site.runtime.block_on(writes)?;
-            failed += answers.iter().map(|(_, failed)| failed).sum::<u64>();
-            let all = answers.iter().flat_map(|(times, _)| times.clone()).collect();
+            let responses = site.runtime.block_on(writes)?;
+            failed += responses.iter().map(|(_, failed)| failed).sum::<u64>();
+            let all = responses.iter().flat_map(|(times, _)| times.clone()).collect();
             outages.push(longest_gap(all, killed).as_secs_f64());
-            let each = answers.into_iter().map(|(times, _)| longest_gap(times, killed));
+            let each = responses.into_iter().map(|(times, _)| longest_gap(times, killed));
             waits.push(each.max().unwrap_or_default().as_secs_f64());
             site.cluster.restart(leader)?;
             site.cluster.node(leader)?.wait_until_ready()?;
@@ -54,9 +54,9 @@ pub fn measure() -> Result<(), Failure> {
 
 /// Returns the longest gap between consecutive responses, considering only gaps that end after
 /// `killed`.
-fn longest_gap(mut answers: Vec<Instant>, killed: Instant) -> Duration {
-    answers.sort();
-    let gaps = answers.windows(2).filter(|pair| pair[1] > killed);
+fn longest_gap(mut responses: Vec<Instant>, killed: Instant) -> Duration {
+    responses.sort();
+    let gaps = responses.windows(2).filter(|pair| pair[1] > killed);
     gaps.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
@@ -66,7 +66,9 @@ async fn write(client: Client, end: Instant) -> Vec<Responses> {
     for number in 0..CLIENTS {
         let client = client.clone();
         tasks.spawn(async move {
-            let (key, mut times, mut failed) = (format!("key-{number}"), vec![], 0);
+            let key = format!("key-{number}");
+            let mut times = vec![];
+            let mut failed = 0;
             while Instant::now() < end {
                 match client.put(&key, [b'v'; 100]).await {
                     Ok(_) => times.push(Instant::now()),

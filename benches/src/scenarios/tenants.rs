@@ -78,7 +78,8 @@ fn attacks() -> Result<Vec<(&'static str, usize, Request)>, Failure> {
         Ok::<_, Failure>(write(Command::Transact(Transact::writes([put]))))
     };
     let get = |key| {
-        let (keys, consistency) = (vec![Key::new(key)?], aspen_protocol::Consistency::Linearizable);
+        let keys = vec![Key::new(key)?];
+        let consistency = aspen_protocol::Consistency::Linearizable;
         Ok::<_, Failure>(Request::Get { shard: SHARD, keys, reads: vec![], consistency })
     };
     let then = vec![Operation::KeepAlive(LeaseId::new(1)); 20_000];
@@ -118,9 +119,12 @@ async fn attack(
         Response::Outcome(it) if let Outcome::SessionOpened { session } = decode(&it)? => session,
         other => return Err(format!("no session: {other:?}").into()),
     };
-    let (mut lanes, sequence) = (JoinSet::new(), Arc::new(AtomicU64::new(1)));
+    let mut lanes = JoinSet::new();
+    let sequence = Arc::new(AtomicU64::new(1));
     for _ in 0..in_flight {
-        let (send, sequence, mut request) = (send.clone(), sequence.clone(), request.clone());
+        let send = send.clone();
+        let sequence = sequence.clone();
+        let mut request = request.clone();
         lanes.spawn(async move {
             loop {
                 if let Request::Write { request, .. } = &mut request {

@@ -53,13 +53,14 @@ fn idle(milliseconds: u64) -> Result<(), Failure> {
 }
 
 fn failover() -> Result<(), Failure> {
-    let (mut cluster, mut times) = (start(1, Duration::ZERO)?, vec![]);
+    let mut cluster = start(1, Duration::ZERO)?;
+    let mut times = vec![];
     for _ in 0..5 {
         let leader = cluster.leader()?;
         cluster.kill(&[leader])?;
-        let begun = Instant::now();
+        let started = Instant::now();
         cluster.run(&["put", "key", "value"])?;
-        times.push(begun.elapsed().as_secs_f64());
+        times.push(started.elapsed().as_secs_f64());
         cluster.restart(leader)?;
         cluster.wait_for_equal_replicas()?;
         std::thread::sleep(SETTLING);
@@ -74,19 +75,26 @@ fn catch_up() -> Result<(), Failure> {
     cluster.kill(&[follower])?;
     cluster.import(30, 100_000)?;
     cluster.network().set_loss(1);
-    let begun = Instant::now();
+    let started = Instant::now();
     cluster.restart(follower)?;
     cluster.wait_for_equal_replicas()?;
-    report("80 ms, 1% loss, restart of a follower 3 MB behind", begun.elapsed().as_secs_f64(), "s");
+    report(
+        "80 ms, 1% loss, restart of a follower 3 MB behind",
+        started.elapsed().as_secs_f64(),
+        "s",
+    );
     Ok(())
 }
 
 /// One client writes to seven shards, first alone and then beside large puts to the eighth.
 fn large_put() -> Result<(), Failure> {
-    let (cluster, keys) = (start(SHARDS, ROUND_TRIP)?, key_of_each_shard()?);
+    let cluster = start(SHARDS, ROUND_TRIP)?;
+    let keys = key_of_each_shard()?;
     cluster.network().set_loss(1);
     let before = cluster.terms()?;
-    let (mut alone, mut beside, mut large) = (vec![], vec![], vec![]);
+    let mut alone = vec![];
+    let mut beside = vec![];
+    let mut large = vec![];
     on_host(&cluster, cluster.client_host(), async |client| {
         write_and_read_each_shard(client).await?;
         let small = async |times: &mut Vec<f64>, rounds| {
@@ -143,10 +151,10 @@ fn snapshot_rate(loss: u32, options: &'static [&str]) -> Result<f64, Failure> {
         }
         Ok(samples.len() > 1 && samples[0].0.elapsed() > TRANSFER_TIME)
     })?;
-    let [(begun, first), .., (ended, last)] = samples[..] else {
+    let [(started, first), .., (ended, last)] = samples[..] else {
         return Err("the transfer ended before it could be measured".into());
     };
-    Ok((last - first) / 1e6 / (ended - begun).as_secs_f64())
+    Ok((last - first) / 1e6 / (ended - started).as_secs_f64())
 }
 
 fn pipelines() -> Result<(), Failure> {
@@ -176,19 +184,22 @@ fn pipelines() -> Result<(), Failure> {
 }
 
 fn new_client() -> Result<(), Failure> {
-    let (cluster, keys) = (start(SHARDS, ROUND_TRIP)?, key_of_each_shard()?);
-    let (mut puts, mut totals, mut gets) = (vec![], vec![], vec![]);
+    let cluster = start(SHARDS, ROUND_TRIP)?;
+    let keys = key_of_each_shard()?;
+    let mut puts = vec![];
+    let mut totals = vec![];
+    let mut gets = vec![];
     for key in &keys {
-        let begun = Instant::now();
+        let started = Instant::now();
         on_host(&cluster, cluster.client_host(), async |client| {
             let all = try_join_all(keys.iter().map(|key| client.put(key.as_str(), "value")));
             puts.push(timed(all).await?);
-            totals.push(begun.elapsed().as_secs_f64());
+            totals.push(started.elapsed().as_secs_f64());
             Ok(())
         })?;
-        let begun = Instant::now();
+        let started = Instant::now();
         output(&mut cluster.command_on(cluster.client_host(), &["get", key]))?;
-        gets.push(begun.elapsed().as_secs_f64());
+        gets.push(started.elapsed().as_secs_f64());
     }
     round_trips("`aspen get`, start to exit", gets);
     round_trips("first puts on 8 shards after connecting", puts);
@@ -239,9 +250,9 @@ fn key_of_each_shard() -> Result<Vec<String>, Failure> {
 async fn timed<T>(
     request: impl IntoFuture<Output = Result<T, aspen_client::Error>>,
 ) -> Result<f64, Failure> {
-    let begun = Instant::now();
+    let started = Instant::now();
     request.await?;
-    Ok(begun.elapsed().as_secs_f64())
+    Ok(started.elapsed().as_secs_f64())
 }
 
 fn round_trips(name: &str, seconds: Vec<f64>) {

@@ -19,7 +19,8 @@ const LARGEST: u8 = 10;
 
 /// Reads everything back, compares and prints. The error names the difference.
 pub async fn check(client: &Client, purchases: &[Purchase]) -> Result<(), Failure> {
-    let (mut expected, mut found) = (purchases.to_vec(), scan(client).await?);
+    let mut expected = purchases.to_vec();
+    let mut found = scan(client).await?;
     expected.sort();
     found.sort();
     if let Some((expected, found)) = expected.iter().zip(&found).find(|(a, b)| a != b) {
@@ -51,7 +52,8 @@ pub async fn check(client: &Client, purchases: &[Purchase]) -> Result<(), Failur
 }
 
 async fn scan(client: &Client) -> Result<Vec<Purchase>, Failure> {
-    let (mut query, mut purchases) = (Query::rows([]), vec![]);
+    let mut query = Query::rows([]);
+    let mut purchases = vec![];
     loop {
         let page = client.tables().scan(TABLE, &query, ReadAt::Latest).await?;
         for row in &page.rows {
@@ -69,7 +71,8 @@ fn purchase(row: &Row) -> Option<Purchase> {
     else {
         return None;
     };
-    let (cds, cents) = (cds.try_into().ok()?, cents.try_into().ok()?);
+    let cds = cds.try_into().ok()?;
+    let cents = cents.try_into().ok()?;
     Some(Purchase { customer: customer.clone(), date: date.clone(), cds, cents })
 }
 
@@ -82,7 +85,8 @@ async fn check_largest(
     purchases.sort_by_key(|&it| (Reverse(it.cents), &it.date));
     let pair = |it: &&Purchase| Val::Tuple(vec![it.date.as_str().into(), it.cents.into()]);
     let expected = Some(Val::List(purchases.iter().take(LARGEST.into()).map(pair).collect()));
-    let (key, args) = (format!("{{{customer}}}"), [customer.into(), Val::U8(LARGEST)]);
+    let key = format!("{{{customer}}}");
+    let args = [customer.into(), Val::U8(LARGEST)];
     let found = client.query("sales-report", "largest", key, &args, ReadAt::Latest).await?.value;
     if found != expected {
         return Err(format!("customer {customer}: expected {expected:?}, found {found:?}").into());

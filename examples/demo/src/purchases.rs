@@ -33,8 +33,10 @@ pub fn read(path: &Path) -> Result<Arc<[Purchase]>, Failure> {
 fn parse(line: &str) -> Option<Purchase> {
     let mut fields = line.split(',');
     let mut next = || fields.next();
-    let (customer, date) = (next()?.to_string(), next()?.to_string());
-    let (cds, dollars) = (next()?.parse().ok()?, next()?);
+    let customer = next()?.to_string();
+    let date = next()?.to_string();
+    let cds = next()?.parse().ok()?;
+    let dollars = next()?;
     let (whole, part) = dollars.split_once('.')?;
     if next().is_some() || part.len() != 2 {
         return None;

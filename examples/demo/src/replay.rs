@@ -43,7 +43,8 @@ pub async fn replay(
     for _ in 0..in_flight {
         workers.spawn(work(client.clone(), customers.clone(), next.clone(), bar.clone()));
     }
-    let (mut latencies, mut fuel) = (Vec::with_capacity(customers.len()), 0);
+    let mut latencies = Vec::with_capacity(customers.len());
+    let mut fuel = 0;
     let calls = async {
         while let Some(worker) = workers.join_next().await {
             let done = worker??;

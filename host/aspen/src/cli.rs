@@ -221,11 +221,13 @@ pub enum DebugCommand {
 pub fn command() -> clap::Command {
     let command = Cli::command();
     let mut help = String::from("{about}\n\n{usage-heading} {usage}\n");
-    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let header = command.get_styles().get_header();
+    let literal = command.get_styles().get_literal();
     for (heading, names) in GROUPS {
         help += &format!("\n{header}{heading}:{header:#}\n");
         for member in names.iter().filter_map(|name| command.find_subcommand(name)) {
-            let (name, about) = (member.get_name(), member.get_about().unwrap_or_default());
+            let name = member.get_name();
+            let about = member.get_about().unwrap_or_default();
             help += &format!("  {literal}{name:<12}{literal:#} {about}\n");
         }
     }
@@ -237,7 +239,8 @@ pub fn command() -> clap::Command {
 /// Parses a command line. If an unknown command matches a subcommand of another command, the error
 /// suggests that subcommand.
 pub fn parse(args: &[OsString]) -> Result<Cli, clap::Error> {
-    let (mut command, mut args) = (command(), args.to_vec());
+    let mut command = command();
+    let mut args = args.to_vec();
     // `aspen help COMMAND` means `aspen COMMAND --help`; without a command, it prints the full
     // help.
     if args.get(1).is_some_and(|first| first == "help") {
@@ -369,7 +372,7 @@ impl Cli {
     async fn data(&self, command: &DataCommand) -> Result<(), Failure> {
         match command {
             DataCommand::Import(options @ Import { data: Some(data), .. }) => {
-                import::found(data, options).await
+                import::bootstrap(data, options).await
             }
             DataCommand::Import(options) => self.write(import::run, options).await,
             DataCommand::Versions(options) => self.read(changes::versions, options).await,

@@ -79,7 +79,7 @@ impl Table {
     /// Creates a table from comma-separated headings. A leading `>` right-aligns the column.
     pub fn new(headings: &str) -> Table {
         let mut table = comfy_table::Table::new();
-        table.load_preset(presets::NOTHING);
+        table.load_style(presets::NOTHING);
         table.set_header(headings.split(", ").map(|it| it.trim_start_matches('>')));
         for (column, heading) in table.column_iter_mut().zip(headings.split(", ")) {
             column.set_padding((0, 2));

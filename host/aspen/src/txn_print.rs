@@ -14,7 +14,8 @@ use crate::txn_words::{quoted, word};
 /// Formats milliseconds as a single word, such as `1h30m`.
 pub fn print_ms(ms: u64) -> String {
     // Format days separately, because `humantime` would convert them to months of 30.44 days.
-    let (days, ms) = (ms / 86_400_000, ms % 86_400_000);
+    let days = ms / 86_400_000;
+    let ms = ms % 86_400_000;
     let time = humantime::format_duration(std::time::Duration::from_millis(ms));
     let time = time.to_string().replace(' ', "");
     match (days, ms) {

@@ -193,7 +193,8 @@ impl Words {
     fn operation(&mut self, keyword: &str, first: &Word) -> Result<Operation, Problem> {
         Ok(match keyword {
             "put" | "set" => {
-                let (key, value) = (self.key()?, self.value()?);
+                let key = self.key()?;
+                let value = self.value()?;
                 let expiry = self.set_expiry()?;
                 WriteOp::Set { key, value, expiry }.into()
             }
@@ -232,7 +233,8 @@ impl Words {
 
 fn range(word: Word) -> KeyRange {
     let Some(dots) = word.dots else { return KeyRange::prefix(word.bytes) };
-    let (start, end) = (&word.bytes[..dots], &word.bytes[dots + 2..]);
+    let start = &word.bytes[..dots];
+    let end = &word.bytes[dots + 2..];
     let range = KeyRange::from(start.to_vec()..);
     if end.is_empty() { range } else { KeyRange { end: Some(end.to_vec().into()), ..range } }
 }

@@ -53,7 +53,8 @@ pub fn split(line: &str) -> Result<Vec<Word>, Problem> {
 }
 
 fn first_word(mut rest: &[u8]) -> Result<(Word, &[u8]), Problem> {
-    let (mut word, mut in_quotes) = (Word::default(), false);
+    let mut word = Word::default();
+    let mut in_quotes = false;
     loop {
         rest = match rest {
             [] if in_quotes => return expected("a closing quote", "the end of the line"),

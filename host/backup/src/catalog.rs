@@ -146,7 +146,7 @@ impl AliasContent {
         AliasContent {
             name: name.to_string(),
             history: alias.history.iter().map(|target| target.component.to_string()).collect(),
-            canary: alias.canary.as_ref().map(|it| (it.pointed.component.to_string(), it.percent)),
+            canary: alias.canary.as_ref().map(|it| (it.target.component.to_string(), it.percent)),
             deployers: alias.targets().filter_map(deployer).collect(),
         }
     }

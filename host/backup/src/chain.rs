@@ -81,7 +81,8 @@ impl Segment {
 
     /// Removes a segment whose manifest cannot be read, and therefore does not list its files.
     pub fn remove_unreadable(files: &Files, number: u64) -> Result<(), BackupError> {
-        let (path, prefix) = (files.directory(), format!("segment-{number}."));
+        let path = files.directory();
+        let prefix = format!("segment-{number}.");
         for file in path.read_dir().context(IoSnafu { what: "read", path })? {
             let name = file.context(IoSnafu { what: "read", path })?.file_name();
             if let Some(name) = name.to_str().filter(|name| name.starts_with(&prefix)) {

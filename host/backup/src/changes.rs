@@ -77,7 +77,8 @@ impl PartReader {
     pub fn change_set(&mut self) -> Result<Option<SavedSet>, BackupError> {
         let Some(head) = self.entry::<SET_HEAD>()? else { return Ok(None) };
         let shard = ShardId::new(u16::from_le_bytes([head[0], head[1]]));
-        let (revision, time) = (Revision::new(number(&head, 2)), Timestamp::new(number(&head, 10)));
+        let revision = Revision::new(number(&head, 2));
+        let time = Timestamp::new(number(&head, 10));
         let count = u32::from_le_bytes([head[18], head[19], head[20], head[21]]);
         // The count may be corrupt, so do not preallocate.
         let mut changes = vec![];

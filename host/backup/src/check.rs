@@ -80,7 +80,8 @@ pub fn latest(files: &Files) -> Result<(String, Timestamp), BackupError> {
 /// Annotates an error in a file's contents with the ranges that can still be restored. Reads the
 /// entire backup, because other files may be corrupt too.
 fn with_valid_ranges(files: &Files, error: BackupError) -> BackupError {
-    let (changes, progress) = (files.inside(CHANGES), |_: Totals| ());
+    let changes = files.inside(CHANGES);
+    let progress = |_: Totals| ();
     let base = |(base, manifest): &Base| check_base(base, manifest, &progress).is_ok();
     let segment = |segment: &Segment| check_segment(&changes, segment, &progress).is_ok();
     match valid_ranges(files, base, segment) {
@@ -98,7 +99,8 @@ fn check_base(
 ) -> Result<(), BackupError> {
     let router = ShardRouter::new(manifest.shards).ok();
     for (shard, content) in &manifest.content {
-        let (mut last, mut hash) = (None::<Key>, RecordsHash::default());
+        let mut last = None::<Key>;
+        let mut hash = RecordsHash::default();
         for part in &content.records {
             let mut reader = PartReader::open(files, part)?;
             while let Some((key, record)) = reader.record()? {

@@ -68,14 +68,14 @@ pub(crate) async fn create_with(
     let has_history =
         client.admin().change_logs().await?.iter().all(|(_, log)| log.retention.is_on());
     let (_lock, mut files) = (files.lock()?, files.clone());
-    if let Some(begun) = Manifest::read_pending(&files)? {
-        let is_same = begun.cluster == format!("{cluster:032x}");
+    if let Some(started) = Manifest::read_pending(&files)? {
+        let is_same = started.cluster == format!("{cluster:032x}");
         ensure!(is_same, OtherClusterSnafu { path: files.directory() });
-        files = files.continued(&begun.recipients)?;
+        files = files.continued(&started.recipients)?;
         let is_lost = |part: &Part| part.ensure_exists(&files).is_err();
-        let is_resumable = has_history && !begun.content.is_empty();
-        if is_resumable && !begun.content.values().flat_map(ShardContent::parts).any(is_lost) {
-            match finish(client, &files, begun, rate, &progress).await {
+        let is_resumable = has_history && !started.content.is_empty();
+        if is_resumable && !started.content.values().flat_map(ShardContent::parts).any(is_lost) {
+            match finish(client, &files, started, rate, &progress).await {
                 Err(error) if is_history_unavailable(&error) => {}
                 made => return made,
             }
@@ -132,7 +132,8 @@ async fn finish_from_view(
     copy_catalog(client, files, &mut manifest, false).await?;
     // A view expires within minutes, so the copy is not throttled unless the operator sets a rate
     // limit.
-    let (throttle, router) = (Throttle::new(client, rate.or(Some(u64::MAX))), *client.router());
+    let throttle = Throttle::new(client, rate.or(Some(u64::MAX)));
+    let router = *client.router();
     let mut shards: Vec<_> =
         (0..manifest.shards).map(|shard| ShardCopy::new(files, shard)).collect();
     while let Some(items) = scan.next_page().await.context(NoHistorySnafu)? {
@@ -177,7 +178,8 @@ async fn finish(
     // yet, so every write makes its historical read more expensive.
     let throttle =
         Throttle::new(client, rate.or((left.len() > CONCURRENT_SHARDS).then_some(u64::MAX)));
-    let (mut failure, stop) = (None, AtomicBool::new(false));
+    let mut failure = None;
+    let stop = AtomicBool::new(false);
     let left = left.into_iter().take_while(|_| !stop.load(Ordering::Relaxed));
     let copies = left.map(|shard| copy(client, files, shard, time, &throttle, &stop, progress));
     let mut copies = iter(copies).buffer_unordered(CONCURRENT_SHARDS);
@@ -299,7 +301,8 @@ impl ShardCopy {
         // A cross-shard transaction may finish after a commit with a later timestamp, so its
         // records can have a higher revision than the view.
         let revision = revision.max(self.revision).get();
-        let (records, hash) = (self.records.finish()?, self.hash.to_string());
+        let records = self.records.finish()?;
+        let hash = self.hash.to_string();
         Ok(ShardContent { revision, records, hash, leases: None })
     }
 }

@@ -26,6 +26,7 @@ const ENCRYPTED: &str = ".age";
 #[derive(Default)]
 pub struct Keys {
     /// Public keys to encrypt new files for. If empty, files are not encrypted.
+    #[expect(deprecated, reason = "only X25519 keys work with every age release")]
     pub recipients: Vec<x25519::Recipient>,
     /// Secret keys for decryption.
     pub identities: Vec<x25519::Identity>,
@@ -198,7 +199,8 @@ impl Files {
     /// Reads a whole file that [`Self::save`] wrote.
     pub fn load(&self, name: &str) -> Result<Vec<u8>, BackupError> {
         let name = self.present(name);
-        let (mut bytes, path) = (vec![], self.directory.join(&name));
+        let mut bytes = vec![];
+        let path = self.directory.join(&name);
         let read = self.open(&name)?.read_to_end(&mut bytes);
         read.context(IoSnafu { what: "read", path })?;
         Ok(bytes)

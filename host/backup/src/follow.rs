@@ -85,7 +85,9 @@ pub async fn follow(
 ) -> Result<(), BackupError> {
     let cluster = format!("{:032x}", client.admin().cluster().await?.cluster);
     let (_lock, files) = open(files, &cluster)?;
-    let (files, progress, stop) = (&files, &Progress::default(), stop.shared());
+    let files = &files;
+    let progress = &Progress::default();
+    let stop = stop.shared();
     let changes = async {
         loop {
             let ended = async {
@@ -138,7 +140,8 @@ async fn keep_base(
     report: &impl Fn(FollowEvent<'_>),
 ) -> Result<(), BackupError> {
     loop {
-        let (begun, had) = (Instant::now(), progress.base.get());
+        let started = Instant::now();
+        let had = progress.base.get();
         let checked = files.clone();
         let found = in_background(move || find(&checked, None)).await;
         let found = found.map(|restore_point| restore_point.manifest.time);
@@ -157,7 +160,7 @@ async fn keep_base(
                 Ok(manifest) => progress.base.set(Some(manifest.time)),
                 Err(error) => fails(error, report).await?,
             },
-            None => sleep(RETRY.max(begun.elapsed() * CHECK_PAUSE_FACTOR)).await,
+            None => sleep(RETRY.max(started.elapsed() * CHECK_PAUSE_FACTOR)).await,
         }
     }
 }
@@ -165,7 +168,8 @@ async fn keep_base(
 /// Prepares and locks the directory. Returns the lock file and a directory handle that encrypts for
 /// the existing backup's recipients. The lock is held until the file is dropped.
 fn open(files: &Files, cluster: &str) -> Result<(File, Files), BackupError> {
-    let (path, changes) = (files.directory(), files.inside(CHANGES));
+    let path = files.directory();
+    let changes = files.inside(CHANGES);
     let file = files.lock()?;
     let is_new = path
         .read_dir()
@@ -249,8 +253,8 @@ impl Follower<'_> {
         let from = |from| client.watch(KeyRange::backed_up(), WatchOptions::default().from(from));
         let (functions, private, shared) = Default::default();
         if let Some((token, last)) = last.and_then(|last| Some((last.token.parse().ok()?, last))) {
-            let is_forgotten = is_injected(Bug::ForgetStart);
-            match from(if is_forgotten { WatchFrom::Now } else { WatchFrom::Token(token) }).await {
+            let is_expired = is_injected(Bug::ForgetStart);
+            match from(if is_expired { WatchFrom::Now } else { WatchFrom::Token(token) }).await {
                 Err(error) if error.kind() == ErrorKind::Compacted => {}
                 watch => {
                     let watch = watch?;
@@ -279,7 +283,8 @@ impl Follower<'_> {
     ) -> Result<(), BackupError> {
         let mut is_last = false;
         loop {
-            let (change_sets, time) = (self.step(progress).await?, Timestamp::new(self.last.until));
+            let change_sets = self.step(progress).await?;
+            let time = Timestamp::new(self.last.until);
             let both = progress.base.get().zip(progress.since.get());
             let is_restorable = both.is_some_and(|(base, since)| base >= since.get());
             report(FollowEvent::Until { time, change_sets, is_restorable });
@@ -300,7 +305,8 @@ impl Follower<'_> {
         let functions = functions::copy(self.client, &self.files, after).await?;
         let number = self.last.number + 1;
         let mut parts = PartFiles::new(&self.files, format!("segment-{number}"), "changes");
-        let (mut batch, mut bytes) = (vec![], 0);
+        let mut batch = vec![];
+        let mut bytes = 0;
         while let Some(set) = self.watch.recv_until(&mark).await? {
             bytes += set.bytes();
             batch.push(set);
@@ -312,7 +318,8 @@ impl Follower<'_> {
         let changes = write(parts, batch).await?.finish()?;
         let change_sets = changes.iter().map(|part| part.entries).sum();
         let leases = self.leases(number, mark.time).await?;
-        let (token, until) = (self.watch.token().to_string(), mark.time.get());
+        let token = self.watch.token().to_string();
+        let until = mark.time.get();
         let is_quiet = changes.is_empty() && leases.is_none() && functions == self.functions;
         let last = self.last.clone();
         self.last = if is_quiet && !last.token.is_empty() {
@@ -322,7 +329,8 @@ impl Follower<'_> {
             self.functions = Functions { undo: vec![], ..functions.clone() };
             let name = format!("segment-{number}.functions.json");
             let functions = functions::encrypt(&self.files, functions, name)?;
-            let (after, is_first) = (last.until, last.token.is_empty());
+            let after = last.until;
+            let is_first = last.token.is_empty();
             Segment { number, is_first, after, until, token, changes, leases, functions, ..last }
         };
         self.last.save(&self.files)?;
@@ -331,7 +339,8 @@ impl Follower<'_> {
 
     /// Saves the leases that are not in an earlier segment.
     async fn leases(&mut self, number: u64, time: Timestamp) -> Result<Option<Part>, BackupError> {
-        let (mut file, mut shared) = (None, BTreeSet::new());
+        let mut file = None;
+        let mut shared = BTreeSet::new();
         for shard in self.client.router().all() {
             let last = self.private.entry(shard).or_default();
             for lease in self.client.leases().list(shard, *last).await?.1 {
@@ -386,8 +395,8 @@ async fn base(
     // An unfinished backup cannot be resumed if the chain of segments has restarted since the
     // backup began, whether in this run or an earlier one.
     let can_resume = match Manifest::read_pending(&unfinished) {
-        Ok(Some(begun)) => {
-            begun.time >= since.get() && !begins_after(&files.inside(CHANGES), begun.time)?
+        Ok(Some(started)) => {
+            started.time >= since.get() && !begins_after(&files.inside(CHANGES), started.time)?
         }
         Ok(None) | Err(_) => false,
     };

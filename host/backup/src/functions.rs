@@ -88,8 +88,8 @@ pub fn decrypt(files: &Files, functions: &Functions) -> Result<Functions, Backup
 pub fn read_component(files: &Files, component: &str) -> Result<Vec<u8>, BackupError> {
     let name = component_file(component);
     let bytes = files.load(&name)?;
-    let (is_same, path) =
-        (ComponentHash::of(&bytes).to_string() == component, files.directory().join(name));
+    let is_same = ComponentHash::of(&bytes).to_string() == component;
+    let path = files.directory().join(name);
     ensure!(is_same, CorruptSnafu { path, reason: "component hash does not match the file name" });
     Ok(bytes)
 }

@@ -30,8 +30,8 @@ impl RecordsHash {
         progress: impl Fn(Totals),
     ) -> Result<RecordsHash, Error> {
         let options = ScanOptions::default().at(at.map(ReadAt::Time).unwrap_or_default());
-        let (mut scan, mut hash) =
-            (client.scan(KeyRange::backed_up(), options).await?, RecordsHash::default());
+        let mut scan = client.scan(KeyRange::backed_up(), options).await?;
+        let mut hash = RecordsHash::default();
         while let Some(items) = scan.next_page().await? {
             let bytes = items.iter().map(|item| hash.add(&item.key, &item.record)).sum();
             progress(Totals { keys: items.len() as u64, bytes });

@@ -112,8 +112,11 @@ impl Manifest {
             starts.iter().any(|start| file.file_name().to_string_lossy().starts_with(start))
         };
         let is_ours = |file| has(&["begun.", "shard-", "component-", "functions.json"], file);
-        let is_begun = found.iter().any(|file| has(&["begun."], file));
-        ensure!(found.is_empty() || is_begun && found.iter().all(is_ours), NotEmptySnafu { path });
+        let is_started = found.iter().any(|file| has(&["begun."], file));
+        ensure!(
+            found.is_empty() || is_started && found.iter().all(is_ours),
+            NotEmptySnafu { path }
+        );
         // Write the marker first, so that a crash cannot leave a valid manifest that refers to
         // deleted files.
         files.replace(ABANDONED, &[])?;
@@ -159,9 +162,10 @@ impl Manifest {
     /// Marks the backup as complete.
     pub fn complete(&self, files: &Files) -> Result<(), BackupError> {
         self.save_pending(files)?;
-        let (begun, path) = (files.directory().join(PENDING), files.directory().join(COMPLETE));
+        let started = files.directory().join(PENDING);
+        let path = files.directory().join(COMPLETE);
         let rename = || {
-            std::fs::rename(begun, &path)?;
+            std::fs::rename(started, &path)?;
             std::fs::File::open(files.directory())?.sync_all()
         };
         rename().context(IoSnafu { what: "write", path: files.directory().join(COMPLETE) })?;

@@ -182,8 +182,8 @@ impl Reader {
     pub fn read(mut self) -> Result<Read, BackupError> {
         self.read_leases()?;
         let mut changed = ChangedKeys::default();
-        let (time, base) =
-            (self.restore_point.time, Timestamp::new(self.restore_point.manifest.time));
+        let time = self.restore_point.time;
+        let base = Timestamp::new(self.restore_point.manifest.time);
         for segment in std::mem::take(&mut self.restore_point.segments) {
             for part in segment.changes.iter().rev() {
                 let mut reader = PartReader::open(&self.restore_point.changes, part)?;
@@ -201,7 +201,8 @@ impl Reader {
             }
         }
         for (shard, content) in std::mem::take(&mut self.restore_point.manifest.content) {
-            let (shard, mut hash) = (ShardId::new(shard), RecordsHash::default());
+            let shard = ShardId::new(shard);
+            let mut hash = RecordsHash::default();
             for part in &content.records {
                 let mut reader = PartReader::open(&self.restore_point.base, part)?;
                 while let Some((key, record)) = reader.record()? {
@@ -309,7 +310,8 @@ impl Reader {
     /// Converts a lease's remaining time as of `listed`, when it was saved, to its remaining time
     /// as of the restore time.
     fn as_of_time(&self, lease: LeaseEntry, listed: u64) -> LeaseEntry {
-        let (due, time) = (listed.saturating_add(lease.left_ms), self.restore_point.time.get());
+        let due = listed.saturating_add(lease.left_ms);
+        let time = self.restore_point.time.get();
         let left_ms = if due.saturating_add(EXPIRY_LAG_MS) < time {
             lease.ttl_ms
         } else {

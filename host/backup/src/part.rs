@@ -131,7 +131,8 @@ impl PartWriter {
     /// Creates the file `name`.
     pub fn create(files: &Files, name: String) -> Result<PartWriter, BackupError> {
         let name = files.name(name);
-        let (file, path) = (files.create(&name)?, files.directory().join(&name));
+        let file = files.create(&name)?;
+        let path = files.directory().join(&name);
         // The fastest compression level gives 80% of the space savings in a quarter of the time.
         let file = GzEncoder::new(file, Compression::fast());
         let part = Part { file: name, entries: 0, bytes: 0, sha256: String::new(), file_bytes: 0 };
@@ -193,7 +194,8 @@ impl PartReader {
         let path = files.directory().join(&part.file);
         // Entries are read in small pieces; decompressing each separately would dominate the cost.
         let file = BufReader::with_capacity(1 << 16, GzDecoder::new(files.open(&part.file)?));
-        let (part, sha) = (part.clone(), Sha256::new());
+        let part = part.clone();
+        let sha = Sha256::new();
         Ok(PartReader { path, part, file, sha, entries: 0, bytes: 0 })
     }
 

@@ -34,7 +34,8 @@ pub fn save_recovered(
     // Every shard stores the aliases; take them from the most recent state.
     recovered.shards.sort_by_key(|it| (std::cmp::Reverse(it.time), it.shard));
     for recovered in &mut recovered.shards {
-        let (shard, revision) = (recovered.shard.get(), recovered.state.header().revision);
+        let shard = recovered.shard.get();
+        let revision = recovered.state.header().revision;
         let content = recovered.state.read(|view, resident| {
             list(view, resident, files, &mut listed)?;
             let leases = Some(save_leases(files, shard, resident.leases.all(), time)?);
@@ -87,7 +88,8 @@ fn save_records(
     shard: u16,
     progress: &impl Fn(Totals),
 ) -> Result<ShardCopy, BackupError> {
-    let (mut copy, mut saved) = (ShardCopy::new(files, shard), Ok(()));
+    let mut copy = ShardCopy::new(files, shard);
+    let mut saved = Ok(());
     let mut save = |key: &[u8], record: Record| {
         let key = Key::new(key).map_err(|error| HostError::new("reading a key", error));
         let key = key.map_err(unreadable(files))?;

@@ -111,7 +111,8 @@ impl Restorable {
         let (files, _) = &self.restore_point.functions;
         let mut components = self.functions.components.iter();
         components.try_for_each(|hash| functions::read_component(files, hash).map(drop))?;
-        let (router, floors) = (router_of(&self.restore_point)?, Floors::of(&self.restore_point));
+        let router = router_of(&self.restore_point)?;
+        let floors = Floors::of(&self.restore_point);
         let read = Reader::new(self.restore_point, router, floors, Box::new(|_, _| true)).read()?;
         Ok((read.totals, read.hash))
     }
@@ -144,7 +145,8 @@ impl Restorable {
         // Verify the data before sending the last part, because TTLs can expire and timers can
         // write as soon as that part is applied.
         let keys = |shard| node.shard_status(shard).map_or(0, |status| status.keys);
-        let (found, expected) = (node.router().all().map(keys).sum::<u64>(), read.application_keys);
+        let found = node.router().all().map(keys).sum::<u64>();
+        let expected = read.application_keys;
         ensure!(found == expected, KeysSnafu { found, expected });
         let found = RecordsHash::of_cluster(&node.client().await?, None, drop).await?;
         ensure!(found == read.hash, DiffersSnafu);
@@ -156,8 +158,8 @@ impl Restorable {
 
 /// Returns the shard router of the cluster that was backed up.
 fn router_of(restore_point: &RestorePoint) -> Result<ShardRouter, BackupError> {
-    let (router, path) =
-        (ShardRouter::new(restore_point.manifest.shards), restore_point.base.directory());
+    let router = ShardRouter::new(restore_point.manifest.shards);
+    let path = restore_point.base.directory();
     router.or_else(|error| CorruptSnafu { path, reason: error.to_string() }.fail())
 }
 

@@ -36,7 +36,7 @@ pub struct Throttle<'a> {
     /// The rate limit in bytes per second, or `None` to slow down only while other clients are
     /// writing.
     rate: Option<u64>,
-    begun: Instant,
+    started: Instant,
     /// This lock is held during a pause, so that copying pauses on all shards.
     progress: Mutex<Progress>,
 }
@@ -50,12 +50,12 @@ struct Progress {
 impl<'a> Throttle<'a> {
     /// Starts the first time slice.
     pub fn new(client: &'a Client, rate: Option<u64>) -> Self {
-        let begun = Instant::now();
+        let started = Instant::now();
         Throttle {
             client,
             rate,
-            begun,
-            progress: Mutex::new(Progress { bytes: 0, slice_started: begun, sample: None }),
+            started,
+            progress: Mutex::new(Progress { bytes: 0, slice_started: started, sample: None }),
         }
     }
 
@@ -65,11 +65,11 @@ impl<'a> Throttle<'a> {
         progress.bytes += bytes;
         if let Some(rate) = self.rate {
             let due = Duration::from_secs_f64(progress.bytes as f64 / rate.max(1) as f64);
-            if let Some(early) = due.checked_sub(self.begun.elapsed()) {
+            if let Some(early) = due.checked_sub(self.started.elapsed()) {
                 sleep(early).await;
             }
         } else if progress.slice_started.elapsed() >= TURN
-            && self.begun.elapsed() < THROTTLE_TIME_MAX
+            && self.started.elapsed() < THROTTLE_TIME_MAX
         {
             let sample = self
                 .client

@@ -97,7 +97,8 @@ impl Client {
     ) -> Result<Client, Error> {
         let secret = ticket.secret().cloned();
         let secret = secret.ok_or_else(|| Error::invalid("ticket has no secret key"))?;
-        let (bind, relay) = (bind_address(ticket), ticket.relay().cloned());
+        let bind = bind_address(ticket);
+        let relay = ticket.relay().cloned();
         let socket =
             IrohTransport::bind_client_with_relay(IrohConfig { secret, bind }, relay).await;
         let hint = if bind.is_ipv6() { "; the ticket has only IPv6 addresses" } else { "" };

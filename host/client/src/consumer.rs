@@ -164,9 +164,11 @@ impl Client {
         options: ConsumerOptions,
     ) -> Result<Consumer, Error> {
         let key = |part| to_key(format!("{TAG}{name}}}{part}"));
-        let (cursor, owner) = (key("cursor")?, key("owner")?);
+        let cursor = key("cursor")?;
+        let owner = key("owner")?;
         to_name(name)?;
-        let (client, range) = (self.clone(), range.into());
+        let client = self.clone();
+        let range = range.into();
         Ok(Consumer { client, range, options, cursor, owner, lease: None, ownership: None })
     }
 }

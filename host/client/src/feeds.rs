@@ -158,7 +158,9 @@ impl Feed {
 
     /// Makes `error` the last result.
     pub fn end(&self, error: Error) {
-        let (latest, served, version) = (Some(Err(error)), u64::MAX, u64::MAX);
+        let latest = Some(Err(error));
+        let served = u64::MAX;
+        let version = u64::MAX;
         *self.state() = FeedState { joins: 0, served, latest, version, has_ended: true };
         self.published.notify_waiters();
     }

@@ -107,7 +107,8 @@ impl Forwarding {
         if let Some(via) = self.forwarder(&to) {
             return Ok(Some(via));
         }
-        let (begun, mut dial) = (Instant::now(), pin!(self.dial(to)));
+        let started = Instant::now();
+        let mut dial = pin!(self.dial(to));
         let (dialed, search) = match timeout(SEARCH_DELAY, &mut dial).await {
             Ok(dialed) => (dialed, None),
             Err(_) => {
@@ -123,7 +124,7 @@ impl Forwarding {
             return dialed.map(|()| None);
         };
         let search = search.unwrap_or_else(|| self.search(to));
-        match timeout(SEARCH_WAIT.saturating_sub(begun.elapsed()), search).await {
+        match timeout(SEARCH_WAIT.saturating_sub(started.elapsed()), search).await {
             Ok(Found::Forwarder(via)) => Ok(Some(via)),
             Ok(Found::Refusal(refusal)) => Err(refusal),
             Ok(Found::Nothing) | Err(_) => Err(error),
@@ -176,7 +177,7 @@ impl Forwarding {
         let mut failure = None;
         while let Some((via, reply)) = probes.next().await {
             failure = match reply.map(|reply| decode_reply(&reply).0) {
-                Ok(Forwarded::Answered | Forwarded::Refused) => return Found::Forwarder(via),
+                Ok(Forwarded::Responded | Forwarded::Refused) => return Found::Forwarder(via),
                 Err(error @ NetError::Refused { .. }) => failure.or(Some(Found::Refusal(error))),
                 _ => Some(Found::Nothing),
             };
@@ -200,7 +201,7 @@ impl Forwarding {
         let body = envelope(peer, &batch, deadline);
         let reply = self.wire.request(&via, Purpose::Client, body, first_hop).await;
         let error = match reply.map(|reply| decode_reply(&reply)) {
-            Ok((Forwarded::Answered, reply)) => return Ok(reply),
+            Ok((Forwarded::Responded, reply)) => return Ok(reply),
             Ok((Forwarded::Refused, reason)) => {
                 NetError::Refused { peer, reason: String::from_utf8_lossy(&reason).into() }
             }
@@ -236,15 +237,17 @@ impl Transport for Forwarding {
         if self.state().is_direct(to) && self.wire.is_connected(to, purpose) {
             return self.wire.request(to, purpose, body, after);
         }
-        let (this, peer) = (self.clone(), *to);
+        let this = self.clone();
+        let peer = *to;
         Box::pin(async move {
-            let (mut route, mut left) = (pin!(this.route(peer)), after);
+            let mut route = pin!(this.route(peer));
+            let mut left = after;
             let via = match route.as_mut().now_or_never() {
                 Some(via) => via?,
                 None => {
-                    let begun = Instant::now();
+                    let started = Instant::now();
                     let via = timeout(after, route).await;
-                    left = after.saturating_sub(begun.elapsed());
+                    left = after.saturating_sub(started.elapsed());
                     via.map_err(|_| NetError::Deadline { peer, after, sent: false })??
                 }
             };
@@ -326,7 +329,7 @@ mod tests {
                         std::future::pending().await
                     }
                     Some((_, batch)) if batch == "lose" => encode_reply(Forwarded::Lost, &[]),
-                    Some(_) => encode_reply(Forwarded::Answered, b"forwarded"),
+                    Some(_) => encode_reply(Forwarded::Responded, b"forwarded"),
                 })
             })
         }
@@ -337,9 +340,10 @@ mod tests {
         let wire = Arc::new(Wire::default());
         let transport = Forwarding::new(wire.clone());
         let send = async |to, body: &'static str| {
-            let (begun, limit) = (Instant::now(), Duration::from_secs(60));
+            let started = Instant::now();
+            let limit = Duration::from_secs(60);
             let reply = transport.request(&node(to), Purpose::Client, body.into(), limit).await;
-            (reply.map_err(|error| error.is_ambiguous()), begun.elapsed())
+            (reply.map_err(|error| error.is_ambiguous()), started.elapsed())
         };
         for _ in 0..2 {
             assert_eq!(send(1, "").await, (Ok("direct".into()), Duration::ZERO));

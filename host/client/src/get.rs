@@ -40,8 +40,10 @@ impl Client {
         options: Options,
         key: impl AsRef<[u8]>,
     ) -> Result<(Client, BoxFuture<'static, Result<Option<Record>, Error>>), Error> {
-        let (key, mut replies) = (to_key(key)?, Default::default());
-        let (keys, consistency) = (vec![key.clone()], Consistency::Linearizable);
+        let key = to_key(key)?;
+        let mut replies = Default::default();
+        let keys = vec![key.clone()];
+        let consistency = Consistency::Linearizable;
         let get = Request::Get { shard: UNROUTED, keys, reads: vec![], consistency };
         let mut send = |link: &Link| replies = link.send_early(&get);
         let connected = Self::connect_early(ticket, options, &mut send).await?;
@@ -106,7 +108,8 @@ impl Client {
         if matches!(at, ReadAt::Revision(_)) && self.common_shard(&keys).is_none() {
             return Err(Error::revision_spans_shards());
         }
-        let (mut revision, mut records) = (Revision::default(), vec![]);
+        let mut revision = Revision::default();
+        let mut records = vec![];
         for key in keys {
             let mut page = self.scan_page(only(&key), ScanOptions::default().at(at)).await?;
             revision = page.revision.unwrap_or(revision);

@@ -67,7 +67,7 @@ enum Attempt {
     /// Retry the request, after a backoff if `pause` is true and immediately otherwise.
     Retry {
         pause: bool,
-        why: Reason,
+        reason: Reason,
     },
     /// Retry after the delay that the node specified.
     Throttled {
@@ -76,7 +76,7 @@ enum Attempt {
     },
     /// Like `Retry`, but the request may have been executed.
     Ambiguous {
-        why: Reason,
+        reason: Reason,
     },
     /// The node refused the connection.
     Denied(String),
@@ -264,8 +264,8 @@ impl Link {
             Attempt::Denied(reason) => Err(Error::denied(&reason)),
             Attempt::Fail(error) => Err(error),
             Attempt::Throttled { refused, .. } => Err(refused.into()),
-            Attempt::Retry { why, .. } | Attempt::Ambiguous { why } => {
-                Err(Error::new(ErrorKind::Unavailable, why.text))
+            Attempt::Retry { reason, .. } | Attempt::Ambiguous { reason } => {
+                Err(Error::new(ErrorKind::Unavailable, reason.text))
             }
         }
     }
@@ -351,7 +351,8 @@ impl Link {
             first.as_ref().map_or_else(Instant::now, |it| it.sent) + self.timeout.max(attempt);
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut before = None::<Reason>;
-        let (mut denied, mut tried) = (BTreeSet::new(), vec![]);
+        let mut denied = BTreeSet::new();
+        let mut tried = vec![];
         loop {
             let SentAttempt { node, sent, result } = match first.take() {
                 Some(first) => *first,
@@ -359,31 +360,32 @@ impl Link {
                     return Err(Error::new(ErrorKind::Closed, "client is closed"));
                 }
                 None => {
-                    let (node, sent) = (self.choose(target, &mut tried), Instant::now());
+                    let node = self.choose(target, &mut tried);
+                    let sent = Instant::now();
                     let limit =
                         AttemptLimit { idle: attempt, total: end.saturating_duration_since(sent) };
                     let result = self.attempt(target, &node, self.encode(request), limit).await;
                     SentAttempt { node, sent, result }
                 }
             };
-            let (pause, why) = match result {
+            let (pause, reason) = match result {
                 Attempt::Done(response) => return Ok(response),
                 // A denial applies only to that node, which may be new or in another cluster.
                 Attempt::Denied(reason) => {
                     if !denied.insert(node) || denied.len() >= self.table().nodes().len() {
                         return Err(Error::denied(&reason));
                     }
-                    self.table().forget(target, &node);
+                    self.table().evict(target, &node);
                     (false, Reason { text: reason, is_reported: true })
                 }
                 Attempt::Fail(error) => return Err(error),
-                Attempt::Retry { pause, why } => (pause, why),
+                Attempt::Retry { pause, reason } => (pause, reason),
                 Attempt::Throttled { wait, refused } if Instant::now() + wait < end => {
                     tokio::time::sleep(wait).await;
                     (false, reported(&refused))
                 }
                 Attempt::Throttled { refused, .. } => return Err(refused.into()),
-                Attempt::Ambiguous { why } => {
+                Attempt::Ambiguous { reason } => {
                     // Each retry adds load, so if the timeout is too short, retries with the same
                     // timeout would also fail. Double the timeout, as TCP does (RFC 6298, section
                     // 5.5).
@@ -391,10 +393,10 @@ impl Link {
                         attempt = attempt.saturating_mul(2);
                     }
                     *repeated = true;
-                    (true, why)
+                    (true, reason)
                 }
             };
-            let last = why.or_earlier(before, end);
+            let last = reason.or_earlier(before, end);
             if Instant::now() + backoff.peek() >= end {
                 return Err(Error::timed_out(self.timeout, &last.text));
             }
@@ -412,7 +414,8 @@ impl Link {
 
     /// Returns the node for the next attempt.
     fn choose(&self, target: Target, tried: &mut Vec<PeerAddr>) -> PeerAddr {
-        let (left, mut table) = (self.transport.left(), self.table());
+        let left = self.transport.left();
+        let mut table = self.table();
         left.iter().for_each(|node| table.record_shutdown(node));
         match target {
             Target::Replica(shard) | Target::Freshest(shard) => {

@@ -78,7 +78,8 @@ impl Client {
         &self,
         scan: ScanRequest,
     ) -> Result<ConditionalRead<Page>, Error> {
-        let (shard, consistency) = (scan.shard, scan.consistency);
+        let shard = scan.shard;
+        let consistency = scan.consistency;
         match self.send_read(shard, scan, consistency).await? {
             Ok(page) => Ok(Ok(page)),
             Err(failure) => Ok(Err(outcome(&failure)?)),

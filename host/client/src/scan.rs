@@ -190,7 +190,8 @@ impl Client {
             bytes += more.iter().map(size).sum::<usize>();
             items.extend(more);
         }
-        let (revision, next) = (scan.revision(), scan.token());
+        let revision = scan.revision();
+        let next = scan.token();
         scan.close().await;
         Ok(ScanPage { items, revision, next })
     }
@@ -238,7 +239,8 @@ impl Scan {
         };
         let mut sources: Vec<Source> = shards.iter().map(source).collect();
         sources.iter_mut().for_each(|source| source.fetch_if_due(client, left));
-        let (client, heads) = (client.clone(), BTreeMap::new());
+        let client = client.clone();
+        let heads = BTreeMap::new();
         Ok(Scan {
             client,
             range,
@@ -262,7 +264,8 @@ impl Scan {
     /// for a minute. Restart the scan, or resume from its token.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Item>>, Error> {
         poll_fn(|context| self.poll_heads(context)).await?;
-        let (mut items, mut bytes) = (vec![], 0);
+        let mut items = vec![];
+        let mut bytes = 0;
         while items.len() < SCAN_ENTRIES_MAX
             && bytes < SCAN_PAGE_BYTES
             && let Some((item, must_wait)) = self.pop()

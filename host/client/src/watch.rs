@@ -145,7 +145,8 @@ impl Client {
             Source::new(shard, range.clone(), &options, count).begin(self, from)
         });
         let sources = try_join_all(sources).await?;
-        let (client, fetches) = (self.clone(), FuturesUnordered::new());
+        let client = self.clone();
+        let fetches = FuturesUnordered::new();
         let mut watch = Watch { client, range, sources, fetches, current: 0, has_failed: false };
         (0..watch.sources.len()).for_each(|at| watch.fetch(at, Duration::ZERO));
         Ok(watch)
@@ -160,7 +161,8 @@ impl Client {
         &self,
         range: impl Into<KeyRange>,
     ) -> Result<(Vec<Item>, Watch), Error> {
-        let (range, mut items) = (range.into(), vec![]);
+        let range = range.into();
+        let mut items = vec![];
         let options = ScanOptions::default().at(ReadAt::Snapshot);
         let mut scan = self.scan(range.clone(), options).await?;
         while let Some(page) = scan.next_page().await? {

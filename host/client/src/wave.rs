@@ -32,7 +32,8 @@ pub fn parse_args(
     function: &FunctionSignature,
     texts: &[impl AsRef<str>],
 ) -> Result<Vec<Val>, WaveError> {
-    let (expected, found) = (function.params.len(), texts.len());
+    let expected = function.params.len();
+    let found = texts.len();
     let message = || format!("wrong number of arguments ({found} given) for {function}");
     ensure!(expected == found, WaveSnafu { message: message() });
     function.params.iter().zip(texts).map(|(field, text)| parse(field, text.as_ref())).collect()

@@ -75,7 +75,8 @@ impl Client {
         value: impl AsRef<[u8]>,
         expiry: Expiry,
     ) -> Result<WriteReply, Error> {
-        let (key, value) = (to_key(key)?, to_value(value)?);
+        let key = to_key(key)?;
+        let value = to_value(value)?;
         self.write_one(WriteOp::Set { key, value, expiry }).await
     }
 

@@ -77,7 +77,7 @@ pub fn apply<S: State>(
     }
     resident.sessions.expire(header.clock);
     resident.locks.expire(header.clock);
-    resident.change_log.forget(header.clock);
+    resident.change_log.compact(header.clock);
     resident.catalog_log.expire(resident.change_log.status().retention, header.clock);
     expire_leases(state, shard, header.clock)?;
     uploads::expire(state, header.clock);
@@ -86,8 +86,11 @@ pub fn apply<S: State>(
         Some(request) => state.resident().sessions.status(request, &entry.caller),
         None => RequestStatus::New,
     };
-    let (time, profile, router) = (header.clock, header.profile, header.router);
-    let (seed, caller) = (entry.seed, entry.caller);
+    let time = header.clock;
+    let profile = header.profile;
+    let router = header.router;
+    let seed = entry.seed;
+    let caller = entry.caller;
     let owner = entry.tenant.as_ref().map_or(Owner::ADMIN, |tenant| tenant.owner);
     let context = Context { shard, router, time, seed, caller, owner, profile };
     let is_new = known == RequestStatus::New;
@@ -102,7 +105,7 @@ pub fn apply<S: State>(
             }
             return Ok(AppliedEntry { outcome, called: None });
         }
-        RequestStatus::Forgotten => Refusal::SequenceForgotten.into(),
+        RequestStatus::Expired => Refusal::SequenceExpired.into(),
         RequestStatus::NoSession => Refusal::SessionUnknown.into(),
         RequestStatus::New => run(state, functions, &context, entry)?,
     };
@@ -127,8 +130,8 @@ pub fn apply<S: State>(
 fn finish<S: State>(state: &mut S, effect: Effect) -> AppliedEntry {
     match effect {
         Effect::Done { outcome, called } => AppliedEntry { outcome, called },
-        Effect::Answer { outcome, called } => {
-            let outcome = Writer::begin(state).answer(|_| encode_inline(&outcome));
+        Effect::Reply { outcome, called } => {
+            let outcome = Writer::begin(state).respond(|_| encode_inline(&outcome));
             AppliedEntry { outcome, called }
         }
     }
@@ -148,7 +151,7 @@ fn run<S: State>(
         return Ok(Refusal::WrongLayout { current }.into());
     }
     if let Some(claim) = &entry.claim
-        && let Some(outcome) = idempotency::answer(state, context, claim, &entry.command)?
+        && let Some(outcome) = idempotency::respond(state, context, claim, &entry.command)?
     {
         return Ok(outcome.into());
     }

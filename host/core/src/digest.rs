@@ -39,7 +39,9 @@ pub struct DigestBuilder(State);
 impl DigestBuilder {
     /// Starts from the previous entry's digest.
     pub fn after(previous: Digest) -> Self {
-        let (b, c, d) = (0x9e37_79b9_7f4a_7c15, 0xc2b2_ae3d_27d4_eb4f, 0x1656_67b1_9e37_79f9);
+        let b = 0x9e37_79b9_7f4a_7c15;
+        let c = 0xc2b2_ae3d_27d4_eb4f;
+        let d = 0x1656_67b1_9e37_79f9;
         Self(State::new(previous.0, b, c, d))
     }
 

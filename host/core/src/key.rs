@@ -102,7 +102,8 @@ impl TryFrom<ByteView> for Key {
     #[inline]
     fn try_from(bytes: ByteView) -> Result<Self, KeyError> {
         ensure!((1..=KEY_BYTES_MAX).contains(&bytes.len()), KeySnafu { bytes: bytes.len() });
-        let (mut head, length) = ([0; 16], bytes.len().min(16));
+        let mut head = [0; 16];
+        let length = bytes.len().min(16);
         head[..length].copy_from_slice(&bytes[..length]);
         let head = u128::from_be_bytes(head);
         Ok(Self { head: [(head >> 64) as u64, head as u64], bytes })

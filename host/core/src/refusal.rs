@@ -29,7 +29,7 @@ pub enum Refusal {
     SessionUnknown,
     /// The request is older than the deduplication window. It is not applied again.
     #[snafu(display("request is older than the deduplication window; its outcome is unknown"))]
-    SequenceForgotten,
+    SequenceExpired,
     /// A key belongs to another shard.
     #[snafu(display("key belongs to shard {shard}"))]
     WrongShard {
@@ -289,7 +289,7 @@ pub enum QuotaUnit {
 impl Refusal {
     /// True if the outcome is not recorded, so the same request may be retried.
     pub fn is_transient(&self) -> bool {
-        let of_session = matches!(self, Self::SessionUnknown | Self::SequenceForgotten);
+        let of_session = matches!(self, Self::SessionUnknown | Self::SequenceExpired);
         of_session
             || matches!(self, Self::Locked { .. } | Self::AttemptOver | Self::TooManyPrepared)
             || *self == Self::ComponentChanged

@@ -249,7 +249,7 @@ fn upload_creates_an_alias_and_a_second_upload_repoints_it() {
     for bytes in [&b"one"[..], b"two", b"one"] {
         let component = ComponentHash::of(bytes);
         assert_eq!(shard.run(upload(bytes)), Outcome::Uploaded { component });
-        assert_eq!(shard.model.alias(&name).unwrap().unwrap().now().component, component);
+        assert_eq!(shard.model.alias(&name).unwrap().unwrap().current().component, component);
     }
     assert_eq!(shard.model.header().components, 3, "with the one that the shard began with");
     assert!(matches!(by_name(&mut shard), Outcome::Returned { .. }));

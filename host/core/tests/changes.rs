@@ -43,7 +43,8 @@ fn each_change_records_its_cause() {
     shard.clock += 100;
     let run = TimerQueue::first_run(&shard.model, Timestamp::new(shard.clock)).unwrap().unwrap();
     shard.entry(None, Command::FireTimer(run));
-    let txn = TxnId { begun: Timestamp::new(shard.clock), coordinator: ShardId::new(0), nonce: 1 };
+    let txn =
+        TxnId { started: Timestamp::new(shard.clock), coordinator: ShardId::new(0), nonce: 1 };
     let part = Transact::writes([set("a", "2")]);
     shard.entry(None, Command::Prepare(Prepare { txn, part, owner: Default::default() }));
 

@@ -60,7 +60,7 @@ impl Shard {
     fn history(&self, it: &str) -> Vec<(ComponentHash, u64)> {
         let alias = self.model.alias(&name(it)).unwrap();
         let history = alias.map_or(vec![], |alias| alias.history.clone());
-        history.iter().map(|pointed| (pointed.component, pointed.time.get())).collect()
+        history.iter().map(|target| (target.component, target.time.get())).collect()
     }
 
     fn call(&mut self, component: ComponentRef) -> Outcome {
@@ -96,9 +96,9 @@ fn alias_rollback_appears_in_its_history() {
     shard.upload("bank", "one");
     shard.upload("bank", "two");
     assert_eq!(shard.upload("bank", "two"), Outcome::Uploaded { component: hash("two") });
-    assert_eq!(shard.point("bank", "one"), Outcome::Pointed);
+    assert_eq!(shard.point("bank", "one"), Outcome::AliasSet);
     assert_eq!(shard.history("bank"), [(hash("one"), 2), (hash("two"), 3), (hash("one"), 5)]);
-    assert_eq!(shard.point("other", "two"), Outcome::Pointed);
+    assert_eq!(shard.point("other", "two"), Outcome::AliasSet);
     assert_eq!(shard.history("other"), [(hash("two"), 6)]);
 }
 
@@ -131,35 +131,35 @@ fn canary_retains_its_component_until_the_alias_changes() {
     assert_eq!(canary(&mut shard, "a", Some(("two", 5))), refused(Refusal::ComponentUnknown));
     assert_eq!(canary(&mut shard, "b", None), refused(Refusal::ComponentUnknown));
     shard.upload("b", "two");
-    assert_eq!(canary(&mut shard, "a", Some(("two", 5))), Outcome::Pointed);
+    assert_eq!(canary(&mut shard, "a", Some(("two", 5))), Outcome::AliasSet);
     shard.remove("b");
     assert!(shard.model.has_component(&hash("two")).unwrap());
-    assert_eq!(shard.point("a", "one"), Outcome::Pointed);
+    assert_eq!(shard.point("a", "one"), Outcome::AliasSet);
     assert_eq!(shard.history("a").len(), 1);
     assert!(!shard.model.has_component(&hash("two")).unwrap());
 
     shard.upload("b", "two");
     canary(&mut shard, "a", Some(("two", 5)));
     shard.remove("b");
-    assert_eq!(shard.point("a", "two"), Outcome::Pointed);
+    assert_eq!(shard.point("a", "two"), Outcome::AliasSet);
     let alias = shard.model.alias(&name("a")).unwrap().unwrap();
-    assert_eq!((alias.now().component, &alias.canary), (hash("two"), &None));
+    assert_eq!((alias.current().component, &alias.canary), (hash("two"), &None));
     canary(&mut shard, "a", Some(("one", 5)));
-    assert_eq!(canary(&mut shard, "a", None), Outcome::Pointed);
+    assert_eq!(canary(&mut shard, "a", None), Outcome::AliasSet);
     assert!(shard.model.has_component(&hash("one")).unwrap(), "it is in the history");
 }
 
 #[test]
 fn canary_gets_its_share_of_tags_and_tags_stay_together() {
-    let pointed = |component| AliasTarget {
+    let target = |component| AliasTarget {
         component: hash(component),
         time: Timestamp::new(1),
         caller: Caller::LOCAL,
         deployer: None,
     };
     let alias = |percent| {
-        let canary = Some(Canary { pointed: pointed("two"), percent });
-        Alias { history: vec![pointed("one")], canary }
+        let canary = Some(Canary { target: target("two"), percent });
+        Alias { history: vec![target("one")], canary }
     };
     let goes = |percent, key: String| {
         alias(percent).of(&name("a"), &Key::new(key).unwrap()) == hash("two")
@@ -203,7 +203,7 @@ fn names_and_components_are_bounded() {
     let mut shard = Shard::default();
     shard.upload("n0", "one");
     for n in 1..ALIASES_MAX {
-        assert_eq!(shard.point(&format!("n{n}"), "one"), Outcome::Pointed);
+        assert_eq!(shard.point(&format!("n{n}"), "one"), Outcome::AliasSet);
     }
     assert_eq!(shard.point("more", "one"), refused(Refusal::TooManyNames));
     assert_eq!(shard.upload("more", "two"), refused(Refusal::TooManyNames));
@@ -212,7 +212,7 @@ fn names_and_components_are_bounded() {
         shard.upload(&format!("n{n}"), &n.to_string());
     }
     assert_eq!(shard.upload("n1", "last"), refused(Refusal::TooManyComponents));
-    assert_eq!(shard.point("n1", "two"), Outcome::Pointed);
+    assert_eq!(shard.point("n1", "two"), Outcome::AliasSet);
 }
 
 #[test]

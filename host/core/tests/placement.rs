@@ -215,9 +215,9 @@ fn shard_has_at_most_one_move_in_flight() {
     let (alive, shard) = (all(&placement), ShardId::new(0));
     let to = |to| PlacementChange::Move { shard, from: None, to: id(to) };
     placement.change(&to(4), &alive).unwrap();
-    let begun = placement.clone();
+    let started = placement.clone();
     placement.change(&to(4), &alive).unwrap();
-    assert_eq!(placement, begun, "retried");
+    assert_eq!(placement, started, "retried");
     assert_eq!(placement.shards[0].target, [id(1), id(2), id(4)]);
     let other = placement.change(&to(5), &alive);
     assert_eq!(other, Err(PlacementError::MoveInProgress { shard }));

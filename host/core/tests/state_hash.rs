@@ -35,7 +35,8 @@ fn filled() -> Shard {
     let expiring =
         WriteOp::Set { key: key("d"), value: value_of("4"), expiry: Expiry::After(9_000) };
     shard.transact(vec![], vec![expiring, delete("c")]);
-    let txn = TxnId { begun: Timestamp::new(shard.clock), coordinator: ShardId::new(0), nonce: 1 };
+    let txn =
+        TxnId { started: Timestamp::new(shard.clock), coordinator: ShardId::new(0), nonce: 1 };
     let component = ComponentRef::Name(Name::new("native").unwrap());
     let (function, args) = ("append".to_string(), encode_vals(&[]).unwrap());
     let call = Call {
@@ -161,7 +162,7 @@ fn missing_component_is_a_fault() {
     let shard = filled();
     let mut model = shard.model.clone();
     let (_, alias) = model.aliases().unwrap().remove(0);
-    model.remove_component(&alias.now().component);
+    model.remove_component(&alias.current().component);
     let fault = hash_state(&model, model.resident(), &shard.model.header(), &|_| true).unwrap_err();
     assert_eq!(fault.what, "hashing a component");
 }

@@ -44,9 +44,9 @@ fn new(call: Call) -> NewTimer {
 }
 
 fn prepare(shard: &mut Shard, timer: NewTimer) -> Outcome {
-    let (begun, owner) = (Timestamp::new(shard.clock), Owner::of(&name("eve")));
-    let txn = TxnId { begun, coordinator: ShardId::new(0), nonce: 1 };
-    let part = Transact::writes([Timer::new(timer, Caller::LOCAL, begun).unwrap().to_write()]);
+    let (started, owner) = (Timestamp::new(shard.clock), Owner::of(&name("eve")));
+    let txn = TxnId { started, coordinator: ShardId::new(0), nonce: 1 };
+    let part = Transact::writes([Timer::new(timer, Caller::LOCAL, started).unwrap().to_write()]);
     shard.entry(None, Command::Prepare(Prepare { txn, part, owner }))
 }
 

@@ -222,7 +222,7 @@ fn range_read_that_cannot_be_validated_is_rejected() {
     assert_eq!(refusal(shard.check(unchanged(.., shard.revision()))), Refusal::RangeTooLarge);
     // Set the tombstone horizon directly; a unit test covers eviction.
     let horizon = Revision::new(5);
-    shard.model.resident_mut().tombstones.forget(horizon);
+    shard.model.resident_mut().tombstones.compact(horizon);
     let old = refusal(shard.check(unchanged("a".."b", 4)));
     assert_eq!(old, Refusal::RevisionTooOld { oldest: horizon });
     assert!(commits(shard.check(unchanged("a".."b", 5))));

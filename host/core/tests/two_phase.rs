@@ -53,9 +53,9 @@ fn explore(attempt: Attempt, budget: Budget, end: &mut dyn FnMut(&Attempt)) {
         if budget.silence
             && let Action::Prepare(shard, _) = &action
         {
-            let mut silent = attempt.clone();
-            silent.report(Event::Silent(*shard));
-            explore(silent, Budget { silence: false, ..budget }, end);
+            let mut unresponsive = attempt.clone();
+            unresponsive.report(Event::Unresponsive(*shard));
+            explore(unresponsive, Budget { silence: false, ..budget }, end);
         }
         next.deliver(action);
         explore(next, budget, end);
@@ -337,7 +337,7 @@ fn txn_finished_or_expired_attempt_is_not_prepared_again() {
     let mut world = World::new();
     let part = || transact(vec![], vec![set(&key(0, "a"), "1")]);
     let abort =
-        Decide { txn: txn(1), decision: Decision::Abort, answer: CommitReply::Results(vec![]) };
+        Decide { txn: txn(1), decision: Decision::Abort, response: CommitReply::Results(vec![]) };
     let decided = Outcome::Decided(Decision::Abort);
     assert_eq!(world.one(0, Command::Decide(abort.clone())), decided);
     let over = Outcome::Refused(Refusal::AttemptOver);
@@ -347,7 +347,7 @@ fn txn_finished_or_expired_attempt_is_not_prepared_again() {
     assert_eq!(world.models[0].resident().locks.all_decided().count(), 0);
     let time = Timestamp::default();
     let commit = Decision::Commit { branch: Branch::Then, prepare_ids: vec![], time };
-    let commit = Decide { txn: txn(1), decision: commit, answer: CommitReply::Results(vec![]) };
+    let commit = Decide { txn: txn(1), decision: commit, response: CommitReply::Results(vec![]) };
     assert_eq!(world.one(0, Command::Decide(commit)), over);
 }
 
@@ -361,7 +361,7 @@ fn txn_locks_round_trip_through_storage() {
         transact(vec![Read::key(key(0, "r"), Expectation::Absent)], vec![set(&key(0, "a"), "1")]);
     prepare(&mut world, 0, 1, part);
     let abort =
-        Decide { txn: txn(2), decision: Decision::Abort, answer: CommitReply::Results(vec![]) };
+        Decide { txn: txn(2), decision: Decision::Abort, response: CommitReply::Results(vec![]) };
     world.one(0, Command::Decide(abort));
     let mut restored = aspen_core::two_phase::Locks::default();
     for change in changes(&mut world).locks {

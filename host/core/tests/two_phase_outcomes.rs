@@ -112,7 +112,7 @@ fn component_changes() -> [(ComponentRef, Command, bool); 9] {
 fn txn_cross_shard_call_commits_only_for_the_intended_component() {
     let (a, b) = (key(0, "a"), key(1, "b"));
     let wanted = transact(vec![], vec![set(&a, "1"), set(&b, "1")]);
-    let answer = |named: &ComponentRef, component| {
+    let response = |named: &ComponentRef, component| {
         let end = CallEnd::Returned(Bytes::from_static(&[1, 0]));
         let (named, key, function) = (named.clone(), a.clone(), "f".into());
         let (fuel, writes, log, micros) = (Fuel::new(9), 2, vec![], 1);
@@ -125,7 +125,7 @@ fn txn_cross_shard_call_commits_only_for_the_intended_component() {
             let mut world = World::new();
             world.one(0, upload("bank", "one"));
             world.one(0, upload("spare", "two"));
-            let mut first = Attempt::answering(world, 1, &wanted, answer(&named, hash("one")));
+            let mut first = Attempt::answering(world, 1, &wanted, response(&named, hash("one")));
             (0..after).for_each(|_| {
                 let next = first.in_flight.remove(0);
                 first.deliver(next)
@@ -149,8 +149,8 @@ fn txn_cross_shard_call_commits_only_for_the_intended_component() {
             };
             assert_eq!(locked(&first.world), 0);
             // Retry as the node would; the call is applied exactly once.
-            let answer = answer(&ComponentRef::Hash(hash("two")), hash("two"));
-            let mut again = Attempt::answering(first.world, 2, &wanted, answer);
+            let response = response(&ComponentRef::Hash(hash("two")), hash("two"));
+            let mut again = Attempt::answering(first.world, 2, &wanted, response);
             again.run();
             assert!(matches!(
                 again.reply,
@@ -192,8 +192,8 @@ fn txn_late_conclusion_is_discarded() {
     assert_eq!(kept(&world), 1);
     let conclude = || Command::Conclude(Box::new(Outcome::Refused(Refusal::TooManyPrepared)));
     let late = [
-        (request(1, 4, 0), Refusal::SequenceForgotten),
-        (request(1, 4, 4), Refusal::SequenceForgotten),
+        (request(1, 4, 0), Refusal::SequenceExpired),
+        (request(1, 4, 4), Refusal::SequenceExpired),
         (request(9, 1, 0), Refusal::SessionUnknown),
     ];
     for (request, refusal) in late {

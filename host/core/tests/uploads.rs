@@ -69,7 +69,7 @@ fn parts_are_assembled_and_deleted() {
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
     assert_eq!(shard.model.header().large_components, 1);
     // Deploying the same component under another alias does not require uploading it again.
-    assert_eq!(shard.run(finish("shop", &whole)), Outcome::Pointed);
+    assert_eq!(shard.run(finish("shop", &whole)), Outcome::AliasSet);
     for name in ["bank", "shop"] {
         shard.run(Command::RemoveName { name: Name::new(name).unwrap() });
     }

@@ -44,7 +44,8 @@ pub(crate) fn run(
     view: &dyn View,
     input: &CallInput<'_>,
 ) -> Result<CallResult, HostError> {
-    let (component, limits) = (slot.component, slot.component.class.limits());
+    let component = slot.component;
+    let limits = slot.component.class.limits();
     // SAFETY: guest code runs only within this function, and always with new data.
     let mut data = unsafe { CallData::new(view, input, limits, component.manifest.clone()) };
     data.tables.clone_from(&component.tables);
@@ -63,7 +64,8 @@ pub(crate) fn run(
             (store, None)
         }
     };
-    let (fuel, memory_bytes) = (limits.fuel, FREE_MEMORY_BYTES);
+    let fuel = limits.fuel;
+    let memory_bytes = FREE_MEMORY_BYTES;
     let mut call = Call { store, kept, may_reuse, function, fuel, memory_bytes, is_started: false };
     match call.run(component, args, input.args.len()) {
         Ok(end) => {
@@ -159,7 +161,8 @@ impl Call<'_> {
 
     /// Resets the instance, or drops it if it cannot be reused.
     fn reset(self) -> Option<IdleInstance> {
-        let (mut store, mut kept) = (self.store, self.kept?);
+        let mut store = self.store;
+        let mut kept = self.kept?;
         // SAFETY: the resetter was prepared with this store.
         unsafe { kept.resetter.reset(&mut store) }.then_some(IdleInstance { store, kept })
     }
@@ -233,7 +236,8 @@ impl Call<'_> {
         let left =
             left.map_err(|error| HostError::new("reading fuel", error.into_boxed_dyn_error()))?;
         let data = self.store.data_mut();
-        let (writes, log) = (data.overlay.take_writes(), std::mem::take(&mut data.log));
+        let writes = data.overlay.take_writes();
+        let log = std::mem::take(&mut data.log);
         let is_forbidden = self.function.signature.routing.read_only && !writes.is_empty();
         let end = match end {
             CallEnd::Returned(_) if is_forbidden => CallEnd::Faulted(GuestFault::ReadOnly),

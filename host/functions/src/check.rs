@@ -77,7 +77,7 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
         check_import(types.as_ref(), name, || Toolchain::of(bytes))?;
     }
     if let Some(function) = &counts.origins.exported_import {
-        return UnsupportedSnafu { function, why: "it is a re-exported import" }.fail();
+        return UnsupportedSnafu { function, reason: "it is a re-exported import" }.fail();
     }
     let functions = exports(types.as_ref(), &counts.exports)?;
     let (migrations, mut functions): (Vec<_>, Vec<_>) =
@@ -87,9 +87,10 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
     let tables = aspen_tables::component::schemas(bytes)?;
     for function in tables.iter().filter_map(|table| Some(&table.previous.as_ref()?.export)) {
         let is_exported = migrations.iter().any(|migration| migration.name == *function);
-        ensure!(is_exported, UnsupportedSnafu { function, why: "it is not exported" });
+        ensure!(is_exported, UnsupportedSnafu { function, reason: "it is not exported" });
     }
-    let (component, bytes) = (ComponentHash::of(bytes), bytes.len() as u64);
+    let component = ComponentHash::of(bytes);
+    let bytes = bytes.len() as u64;
     let schemas = tables.iter().map(Schema::to_json).collect();
     let manifest = Manifest { component, bytes, functions, tables: schemas };
     let instance_fuel = counts.instance_fuel(class);
@@ -118,7 +119,8 @@ const NAME_CHARS_MAX: usize = 200;
 
 /// Returns the name of the core function containing `offset`. Rust names include the crate.
 fn function_at(component: &[u8], offset: usize) -> Option<String> {
-    let (mut functions, mut found) = (0, None);
+    let mut functions = 0;
+    let mut found = None;
     for payload in Parser::new(0).parse_all(component) {
         match payload.ok()? {
             Payload::End(_) if found.is_some() => break,

@@ -96,8 +96,10 @@ impl CompileCheck {
     /// Creates a check that runs `program command`, which must pass its remaining arguments to
     /// [`compile_check`].
     pub fn new(program: impl Into<PathBuf>, command: &str) -> Self {
-        let (program, command) = (program.into(), command.to_string());
-        let (seconds, mib) = (COMPILE_CPU_SECONDS, COMPILE_MEMORY_MIB);
+        let program = program.into();
+        let command = command.to_string();
+        let seconds = COMPILE_CPU_SECONDS;
+        let mib = COMPILE_MEMORY_MIB;
         Self { program, command, seconds, mib, permits: Arc::default() }
     }
 

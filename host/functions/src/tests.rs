@@ -28,7 +28,8 @@ impl Guest {
         let mut bytes = wat::parse_str(text).unwrap();
         let padding = CustomSection { name: "padding".into(), data: vec![0; padding].into() };
         padding.append_to_component(&mut bytes);
-        let (mut model, component) = (Model::new(), check(&bytes).unwrap().component);
+        let mut model = Model::new();
+        let component = check(&bytes).unwrap().component;
         model.set_component(&component, &bytes.into());
         Self { model, component }
     }
@@ -65,7 +66,8 @@ impl Guest {
     fn compare(&self, calls: u64, bug: Option<ResetBug>) -> Result<u64, u64> {
         let compare = || {
             INJECTED.set(bug);
-            let (fresh, reusing) = (functions(true), functions(false));
+            let fresh = functions(true);
+            let reusing = functions(false);
             for number in 0..calls {
                 let expected = self.call(&fresh, "run", number);
                 assert!(!matches!(expected.end, CallEnd::Refused(_)), "{expected:?}");
@@ -147,7 +149,8 @@ fn scattered_pages_are_all_restored() {
 #[test]
 fn state_that_cannot_be_reset_prevents_reuse() {
     let items = r#"(table 2 funcref) (elem (i32.const 1) $run) (elem $e func $run) (data $d "x")"#;
-    let (zero, one) = ("(i32.const 0)", "(i32.const 1)");
+    let zero = "(i32.const 0)";
+    let one = "(i32.const 1)";
     let observe = format!("(ref.is_null (table.get {zero}))");
     let bodies = [
         format!("{observe} (table.set {zero} (ref.func $run))"),
@@ -197,7 +200,8 @@ fn components_that_are_too_large_to_extend_still_run() {
     let sum = format!("(global (mut i32) i32.const 0 {})", "i32.const 1 i32.add ".repeat(20));
     // The total size of the exported types is just below the validator's limit of one million.
     let exports = String::from_iter((0..997).map(|at| format!(r#"(export "{at}")"#)));
-    let (wide, rest) = ("i32 ".repeat(1000), "i32 ".repeat(985));
+    let wide = "i32 ".repeat(1000);
+    let rest = "i32 ".repeat(985);
     let types = format!(r#"(func {exports} (param {wide})) (func (export "rest") (param {rest}))"#);
     for items in [sum, types] {
         assert_eq!(Guest::with_items(&items, LEAK).compare(3, None), Ok(0));
@@ -226,7 +230,8 @@ fn instances_are_retired_and_reuse_resumes_after_a_fault() {
 fn more_components_and_threads_than_slots_share_the_pool() {
     let count = CONCURRENT_CALLS_MAX + 8;
     let guest = |at| Guest::with_items(&format!(r#"(data (i32.const 0) "\{at:02x}")"#), LEAK);
-    let (guests, functions) = (Vec::from_iter((0..count).map(guest)), functions(false));
+    let guests = Vec::from_iter((0..count).map(guest));
+    let functions = functions(false);
     let work = |first: usize| {
         for at in (0..8 * count).map(|call| (first + call / 8) % count) {
             let expected = CallEnd::Returned(encode_vals(&[Val::U32(at as u32)]).unwrap());

@@ -19,9 +19,9 @@ use aspen_functions::{Level, Options, check};
 use bytes::Bytes;
 use guest::{Shard, padded, plain, returned, typed, wasm};
 
-fn refused(component: &Bytes, why: &str) {
+fn refused(component: &Bytes, reason: &str) {
     let error = check(&padded(component)).unwrap_err().to_string();
-    assert!(error.contains(why), "{error}");
+    assert!(error.contains(reason), "{error}");
 }
 
 /// Builds a guest that grows its memory by `pages` pages and returns the result of `memory.grow`.
@@ -122,9 +122,9 @@ fn core_module_has_one_instance() {
                 (core instance $i (instantiate $m)) (core instance $j (instantiate $m))
                 (func (export "run") (canon lift (core func $i "run"))))"#
         ));
-        let why = "2 instances of one core module; the limit is 1";
-        assert!(check(&twice).unwrap_err().to_string().contains(why));
-        refused(&twice, why);
+        let reason = "2 instances of one core module; the limit is 1";
+        assert!(check(&twice).unwrap_err().to_string().contains(reason));
+        refused(&twice, reason);
     }
 }
 

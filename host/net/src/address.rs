@@ -193,7 +193,8 @@ mod tests {
 
     #[test]
     fn host_names_are_interned() {
-        let (one, other) = (HostName::new("once.example"), HostName::new("once.example"));
+        let one = HostName::new("once.example");
+        let other = HostName::new("once.example");
         assert!(std::ptr::eq(one.unwrap().0, other.unwrap().0));
     }
 }

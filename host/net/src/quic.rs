@@ -28,7 +28,7 @@ mod links;
 
 mod accept;
 mod serve;
-mod silent_dials;
+mod stalled_dials;
 
 use std::{
     fmt,
@@ -148,7 +148,7 @@ impl IrohTransport {
         sockets.retain(|addr| addr.port() == bound.port());
         let local = PeerAddr { id: config.secret.public(), addr: bound.into() };
         let links = Arc::<Links>::default();
-        let server = Arc::new(Server::new(links.silent_dials.clone()));
+        let server = Arc::new(Server::new(links.stalled_dials.clone()));
         let mut tasks = JoinSet::new();
         tasks.spawn(accept::run(endpoints.primary.clone(), server.clone()));
         let running = Mutex::new(Some(LiveSocket { endpoints, tasks, runtime: Handle::current() }));
@@ -230,7 +230,8 @@ impl Transport for IrohTransport {
         body: Bytes,
         deadline: Duration,
     ) -> BoxFuture<Result<Bytes, NetError>> {
-        let (core, peer) = (self.core.clone(), *to);
+        let core = self.core.clone();
+        let peer = *to;
         Box::pin(async move {
             let bytes = body.len();
             ensure!(bytes <= BODY_BYTES_MAX, TooLargeSnafu { bytes, limit: BODY_BYTES_MAX });
@@ -249,7 +250,8 @@ impl Transport for IrohTransport {
     }
 
     fn connect(&self, to: &PeerAddr, purpose: Purpose) -> BoxFuture<Result<(), NetError>> {
-        let (core, key) = (self.core.clone(), (*to, purpose));
+        let core = self.core.clone();
+        let key = (*to, purpose);
         Box::pin(async move { core.links.get(key, |entry| core.dial(entry)).await.map(drop) })
     }
 

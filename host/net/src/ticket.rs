@@ -255,7 +255,8 @@ mod tests {
         let addr = format!("{name}.a:65535").parse().unwrap();
         let nodes = vec![PeerAddr { id: PeerId::from_bytes([255; 32]), addr }; TICKET_NODES_MAX];
         let largest = Ticket::new(u128::MAX, nodes, Some(Secret::generate())).unwrap();
-        let (url, ca) = ("u".repeat(RELAY_URL_BYTES_MAX), Some(vec![255; RELAY_CA_BYTES_MAX]));
+        let url = "u".repeat(RELAY_URL_BYTES_MAX);
+        let ca = Some(vec![255; RELAY_CA_BYTES_MAX]);
         let largest = largest.with_relay(Some(Relay { url, token: None, ca }));
         assert_eq!(largest.to_string().parse(), Ok(largest));
     }

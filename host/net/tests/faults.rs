@@ -97,9 +97,11 @@ async fn peer_is_unreachable_until_it_starts_serving() {
 
 #[tokio_real::test(flavor = "multi_thread", crate = "tokio_real")]
 async fn request_to_a_silent_peer_times_out_as_unsent() {
-    let silent = UdpSocket::bind(LOCALHOST).unwrap();
-    let to =
-        PeerAddr { id: Secret::generate().public(), addr: silent.local_addr().unwrap().into() };
+    let unresponsive = UdpSocket::bind(LOCALHOST).unwrap();
+    let to = PeerAddr {
+        id: Secret::generate().public(),
+        addr: unresponsive.local_addr().unwrap().into(),
+    };
     let body = Bytes::from_static(b"x");
     let soon = Duration::from_millis(200);
     let error = client().await.request(&to, Purpose::Client, body, soon).await.unwrap_err();

@@ -131,7 +131,8 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
     // One lost or late heartbeat must not cause a leader change. A leader stops sending heartbeats
     // after two election timeouts without a response from a quorum.
     let election = timing.election.max(heartbeat * 5 / 4);
-    let (heartbeat, election) = (heartbeat.as_millis() as u64, election.as_millis() as u64);
+    let heartbeat = heartbeat.as_millis() as u64;
+    let election = election.as_millis() as u64;
     let config = Config {
         cluster_name: format!("{cluster:032x}"),
         heartbeat_interval: heartbeat,

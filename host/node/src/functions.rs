@@ -22,7 +22,7 @@ pub use components::{
 };
 pub use cross_shard_call::call_cross_shard;
 pub use dependencies::Dependencies;
-pub use query::{answer, query, query_historical, query_tracked};
+pub use query::{query, query_historical, query_tracked, respond};
 pub use replay_call::replay_call;
 pub use runner::FunctionRunner;
 pub use timers::{fire_timers, timers};

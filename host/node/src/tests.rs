@@ -96,7 +96,8 @@ async fn cut_off_node(directory: &Path) -> Arc<ShardedRaftNode> {
 async fn cut_off_node_with(directory: &Path, clock: Clock) -> Arc<ShardedRaftNode> {
     let identity = Identity::new(1, NodeId::new(2), 1, address("07"));
     let log = aspen_store::Log::open(directory.join("log"), identity.store()).unwrap();
-    let (states, timing) = (directory.into(), Timing::default());
+    let states = directory.into();
+    let timing = Timing::default();
     let config = NodeConfig { identity, states, timing, clock, cache_bytes: None };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
     ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address("07"))), functions)
@@ -153,7 +154,8 @@ async fn node_with_a_new_peer(directory: &Path, clock: Clock) -> Arc<ShardedRaft
 
 #[tokio::test]
 async fn clock_jump_is_ignored_as_soon_as_a_second_node_joins() {
-    let (directory, machine) = (tempfile::tempdir().unwrap(), Clock::system());
+    let directory = tempfile::tempdir().unwrap();
+    let machine = Clock::system();
     let node = node_with_a_new_peer(directory.path(), machine.clone()).await;
     machine.set_ahead(3_600_000);
     assert!(node.local().clock().now_ms() < Clock::system().now_ms() + 60_000);
@@ -162,7 +164,8 @@ async fn clock_jump_is_ignored_as_soon_as_a_second_node_joins() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn system_group_ignores_a_clock_that_has_not_been_checked() {
-    let (directory, machine) = (tempfile::tempdir().unwrap(), Clock::system());
+    let directory = tempfile::tempdir().unwrap();
+    let machine = Clock::system();
     node_with_a_new_peer(directory.path(), machine.clone()).await.stop().await;
     machine.set_ahead(3_600_000);
     let node = cut_off_node_with(directory.path(), machine).await;
@@ -175,7 +178,8 @@ async fn system_group_ignores_a_clock_that_has_not_been_checked() {
 async fn status_reports_a_clock_that_is_an_hour_off() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
-    let (client, clock) = (store.client(), store.node().local().clock());
+    let client = store.client();
+    let clock = store.node().local().clock();
     client.put("k", "v").await.unwrap();
     let ahead_ms = async || client.admin().status().await.remove(0).1.unwrap().clock_ahead_ms;
     assert_eq!(ahead_ms().await, 0);
@@ -212,7 +216,8 @@ async fn first_access_list_removes_the_marker_file() {
 async fn join_and_protocol_upgrade_are_serialized() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
-    let (node, next) = (store.node().local(), PROTOCOL_VERSION + 1);
+    let node = store.node().local();
+    let next = PROTOCOL_VERSION + 1;
     let raised = raise(node, &Placement::default(), next).await;
     assert!(matches!(raised, Err(ErrorReply::Unavailable { .. })), "a node was not asked");
 
@@ -246,7 +251,8 @@ async fn join_and_protocol_upgrade_are_serialized() {
 async fn cluster_has_a_bounded_number_of_budgets() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
-    let (client, units) = (store.client(), std::num::NonZeroU32::new(100));
+    let client = store.client();
+    let units = std::num::NonZeroU32::new(100);
     let set = async |number| {
         client.admin().set_budget(&format!("{number}/*").parse().unwrap(), units).await
     };
@@ -263,7 +269,9 @@ async fn leader_checks_the_layout_that_a_peer_names() {
     let directory = tempfile::tempdir().unwrap();
     let store = crate::open(directory.path()).await.unwrap();
     store.client().put("k", "v").await.unwrap();
-    let (node, current, other) = (store.node().local(), LayoutId::FIRST, LayoutId::new(1));
+    let node = store.node().local();
+    let current = LayoutId::FIRST;
+    let other = LayoutId::new(1);
     let consistency = Default::default();
     for read in [
         LeaderRequest::Read(Request::Get {

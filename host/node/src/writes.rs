@@ -38,8 +38,11 @@ pub async fn write(
     let mut since = Instant::now();
     // This check only avoids needless validation and compilation. Raft decides who may propose.
     let replica = local_leader(&runner.node, shard)?;
-    let (mut entries, mut rejections) = (EntryBatch::default(), Vec::with_capacity(writes.len()));
-    let (caller, mut stamp, mut lone_call) = (from.caller(), None, None);
+    let mut entries = EntryBatch::default();
+    let mut rejections = Vec::with_capacity(writes.len());
+    let caller = from.caller();
+    let mut stamp = None;
+    let mut lone_call = None;
     for write in writes {
         let Request::Write { request, command, .. } = write else {
             return Err(ErrorReply::Malformed { reason: "expected only writes".into() });
@@ -67,7 +70,8 @@ pub async fn write(
         let reason = format!("entry is {} bytes; the limit is {ENTRY_BYTES_MAX}", entries.bytes());
         return Err(ErrorReply::Invalid { reason });
     }
-    let (until, mut outcomes) = (since + LOCKED_WAIT, vec![]);
+    let until = since + LOCKED_WAIT;
+    let mut outcomes = vec![];
     while entries.count() > 0 {
         let pass = match &lone_call {
             Some(call) => {
@@ -75,7 +79,7 @@ pub async fn write(
             }
             None => Ok(None),
         };
-        add_elapsed(&mut waits.turn, &mut since);
+        add_elapsed(&mut waits.queue_wait, &mut since);
         let proposed = match pass? {
             None => replica.propose_batched(&entries).await,
             Some(pass) => propose_heavy(&replica, entries.clone(), pass).await,

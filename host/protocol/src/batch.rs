@@ -68,7 +68,9 @@ pub fn decode_requests(bytes: &[u8]) -> Result<Timed<Vec<(Request, usize)>>, Err
     if batch.message.len() == 1 {
         return Ok(batch);
     }
-    let (mut first, mut weight, mut size) = (None, 0, 0);
+    let mut first = None;
+    let mut weight = 0;
+    let mut size = 0;
     for (request, bytes) in &batch.message {
         let same = queue_of(request).filter(|(queue, _)| first.get_or_insert(*queue) == queue);
         let mixed = || malformed("these requests cannot be sent in the same batch".into());

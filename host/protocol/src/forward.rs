@@ -32,7 +32,7 @@ pub enum Hop {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Forwarded {
     /// The destination's reply follows.
-    Answered,
+    Responded,
     /// The destination does not admit the client. The reason follows, in UTF-8.
     Refused,
     /// The batch was not executed, because the destination has too many forwarded requests.
@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn envelopes_are_pinned() {
-        let (key, batch) = (Caller::new([7; 32]), Bytes::from_static(b"b"));
+        let key = Caller::new([7; 32]);
+        let batch = Bytes::from_static(b"b");
         let to = Hop::To { node: key, deadline_ms: 5 };
         let from = Hop::From { client: key, ip: Some([10, 0, 0, 1].into()) };
         for (hop, tag, rest) in [(to, 0, &[5][..]), (from, 1, &[1, 0, 10, 0, 0, 1])] {
@@ -87,7 +88,7 @@ mod tests {
             assert_eq!(decode_request(&bytes), Some((hop, batch.clone())));
         }
         use Forwarded::*;
-        for (tag, result) in (0..).zip([Answered, Refused, Busy, NotDelivered, Lost]) {
+        for (tag, result) in (0..).zip([Responded, Refused, Busy, NotDelivered, Lost]) {
             assert_eq!(encode_reply(result, &batch), vec![tag, b'b']);
         }
         assert_eq!(decode_reply(&Bytes::new()).0, Lost);

@@ -64,7 +64,7 @@ impl<'a> Redactor<'a> {
                 all.retain(|info| grant.describe(&ComponentRef::Name(info.name.clone())).is_ok());
             }
             Response::History(alias) if !grant.allows(&Permission::Backup) => {
-                let canary = alias.canary.iter_mut().map(|canary| &mut canary.pointed);
+                let canary = alias.canary.iter_mut().map(|canary| &mut canary.target);
                 alias.history.iter_mut().chain(canary).for_each(|it| it.deployer = None);
             }
             Response::Timers(page) if !grant.allows(&Permission::Backup) => {
@@ -248,7 +248,9 @@ fn deploys(grant: &Grant, component: &ComponentRef) -> bool {
 /// Removes the arguments of a call, which may concern keys that the watcher may not read.
 fn hide_arguments(cause: &mut Cause) {
     if let Cause::CallWithArguments { caller, component, function, .. } = cause {
-        let (caller, component, function) = (*caller, *component, function.clone());
+        let caller = *caller;
+        let component = *component;
+        let function = function.clone();
         *cause = Cause::Call { caller, component, function };
     }
 }

@@ -144,7 +144,8 @@ async fn create(
     ensure!(!is_half, MismatchSnafu { reason: half });
     let bound = bind_all(dir, nodes.into()).await?;
     let client = secret_file(&dir.join("client.key"))?;
-    let (cluster, peers) = (random_cluster(), bound.iter().map(BoundServer::address));
+    let cluster = random_cluster();
+    let peers = bound.iter().map(BoundServer::address);
     let peers: Vec<PeerAddr> = peers.collect();
     for (at, bound) in bound.iter().enumerate() {
         let node = NodeId::new(at as u64 + 1);

@@ -109,7 +109,8 @@ pub async fn join(
 ) -> Result<Server, ServerError> {
     let directory = Directory::open(dir)?;
     if directory.is_occupied() {
-        let (has, wanted) = (directory.identity()?.cluster, ticket.cluster());
+        let has = directory.identity()?.cluster;
+        let wanted = ticket.cluster();
         let dir = dir.display();
         let reason = format!(
             "{dir} belongs to cluster {has:032x}, but the ticket is for cluster \
@@ -141,7 +142,8 @@ async fn become_member(
 ) -> Result<(), ServerError> {
     // Do not store the secret used to join, because it would remain valid after the node is
     // removed.
-    let (secret, operator) = (bound.directory().secret()?, Secret::generate());
+    let secret = bound.directory().secret()?;
+    let operator = Secret::generate();
     let added = client.admin().join_node(&bound.address(), &secret, operator.public()).await;
     if !added.as_ref().is_err_and(|error| error.reply().is_some()) {
         // From this point on, the cluster may have recorded the node's key, so a retry must use the
@@ -181,12 +183,14 @@ pub async fn restart(
 
 /// Restarts the node in a directory, unless it has been removed.
 async fn resume(directory: Directory, listen_config: ListenConfig) -> Result<Server, ServerError> {
-    let (identity, dir) = (directory.identity()?, directory.path().to_path_buf());
+    let identity = directory.identity()?;
+    let dir = directory.path().to_path_buf();
     let bound = BoundServer::bind(directory, listen_config).await?;
     let (server, is_removed) =
         tokio::join!(serve(bound), was_removed(&dir, &identity, STARTUP_PROBE_TIMEOUT));
     let server = server?;
-    let (map, node) = (server.node().map(), identity.node);
+    let map = server.node().map();
+    let node = identity.node;
     if is_removed || map.placement.has_removed(node) {
         server.stop().await;
         return Err(removed(node));
@@ -203,7 +207,8 @@ async fn serve(bound: BoundServer) -> Result<Server, ServerError> {
 
 /// Initializes the cluster if this is its bootstrap node. Stops the node on failure.
 async fn initialize(server: Server) -> Result<Server, ServerError> {
-    let (node, address) = (server.node().clone(), server.address());
+    let node = server.node().clone();
+    let address = server.address();
     // This step is idempotent. Repeat it in case the first startup was interrupted before reaching
     // it.
     if node.id() == NodeId::new(1)

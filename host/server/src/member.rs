@@ -38,8 +38,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Tracks membership until the node must stop, and returns the reason. `hints` are member addresses
 /// that may be newer than those the node knows.
 pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
-    let (node, own, dir) = (server.node(), server.address(), server.directory().path());
-    let (mut silent, mut was_led, mut is_removed) = (server.silent(), false, false);
+    let node = server.node();
+    let own = server.address();
+    let dir = server.directory().path();
+    let mut unresponsive = server.unresponsive();
+    let mut was_led = false;
+    let mut is_removed = false;
     loop {
         let map = node.map();
         was_led |= node.is_led();
@@ -58,10 +62,13 @@ pub async fn follow(server: &Server, hints: &[PeerAddr]) -> ServerError {
         // Also announce the address if the local placement map is missing or predates this node's
         // join, because the node must be reachable to receive a newer map.
         if map.placement.address(node.id()) != Some(address.as_str()) {
-            silent = match ensure_no_duplicate(node, own, silent.unwrap_or(own), silent).await {
-                Ok(silent) => silent,
-                Err(copy) => return copy,
-            };
+            unresponsive =
+                match ensure_no_duplicate(node, own, unresponsive.unwrap_or(own), unresponsive)
+                    .await
+                {
+                    Ok(unresponsive) => unresponsive,
+                    Err(copy) => return copy,
+                };
             node.announce_address(hints).await;
         }
         // Check again periodically even if nothing changes.
@@ -113,7 +120,9 @@ fn ticket_of(dir: &Path) -> Option<Ticket> {
 /// Updates the directory's ticket to list the cluster's members, starting with this node. A deleted
 /// ticket is not recreated.
 pub fn update_ticket(server: &Server) {
-    let (own, dir, map) = (server.address(), server.directory().path(), server.node().map());
+    let own = server.address();
+    let dir = server.directory().path();
+    let map = server.node().map();
     let Some(ticket) = ticket_of(dir) else { return };
     let members = map.placement.nodes.values();
     let members: Vec<PeerAddr> = members.filter_map(|node| node.address.parse().ok()).collect();

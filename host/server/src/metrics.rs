@@ -55,8 +55,8 @@ pub fn text_of_backup(time: Timestamp) -> String {
 
 /// Returns the number of problems that each health check has found, in the text format 0.0.4.
 pub fn text_of_checks(checks: impl Iterator<Item = (&'static str, usize)>) -> String {
-    let (name, help) =
-        ("aspen_check_problems", "Number of problems found by each `aspen status` check.");
+    let name = "aspen_check_problems";
+    let help = "Number of problems found by each `aspen status` check.";
     let lines = checks.map(|(check, count)| format!("{name}{{check=\"{check}\"}} {count}\n"));
     format!("# HELP {name} {help}\n# TYPE {name} gauge\n{}", lines.collect::<String>())
 }
@@ -135,7 +135,8 @@ fn histograms<'a>(
         let rest = (f64::INFINITY, micros.total() - before);
         let buckets = [&buckets[..], &[rest]].concat();
         let none = None::<&std::collections::HashMap<usize, Exemplar<Labels, f64>>>;
-        let (sum, count) = (micros.sum() as f64 / 1e6, micros.total());
+        let sum = micros.sum() as f64 / 1e6;
+        let count = micros.total();
         family.encode_family(&labels)?.encode_histogram(sum, count, &buckets, none)?;
     }
     Ok(())

@@ -99,7 +99,7 @@ pub struct Server {
     address: PeerAddr,
     node: Arc<ShardedRaftNode>,
     /// A previous address of this node that was probed at startup and did not respond.
-    silent: Option<PeerAddr>,
+    unresponsive: Option<PeerAddr>,
 }
 
 impl BoundServer {
@@ -142,7 +142,8 @@ impl BoundServer {
         let check = COMPILE_CHECK.get().cloned();
         let cache = Some(CodeCache::for_node(directory.path()));
         let functions = aspen_functions::Options { cache, check, ..Default::default() };
-        let (is_restoring, cache_bytes) = (false, listen_config.cache_bytes);
+        let is_restoring = false;
+        let cache_bytes = listen_config.cache_bytes;
         Ok(BoundServer {
             directory,
             transport,
@@ -228,13 +229,13 @@ impl BoundServer {
         let joined_at = known.peers.iter().find(|peer| peer.id == address.id).copied();
         let before = if is_moved { known.address } else { joined_at.unwrap_or(address) };
         let checked = ensure_no_duplicate(&node, address, before, None).await;
-        let checked = checked.and_then(|silent| {
+        let checked = checked.and_then(|unresponsive| {
             // A failed start leaves the directory unchanged.
             let saved = if rescued != known { directory.save(&rescued) } else { Ok(()) };
-            saved.map(|()| silent).map_err(ServerError::from)
+            saved.map(|()| unresponsive).map_err(ServerError::from)
         });
         match checked {
-            Ok(silent) => Ok(Server { directory, transport, address, node, silent }),
+            Ok(unresponsive) => Ok(Server { directory, transport, address, node, unresponsive }),
             Err(error) => {
                 node.stop().await;
                 Err(error)
@@ -264,8 +265,8 @@ impl Server {
 
     /// Returns the previous address of this node that was probed at startup and did not respond, if
     /// any.
-    pub fn silent(&self) -> Option<PeerAddr> {
-        self.silent
+    pub fn unresponsive(&self) -> Option<PeerAddr> {
+        self.unresponsive
     }
 
     /// Returns the relay that the node uses.
@@ -311,12 +312,12 @@ async fn bind_socket(
 /// cannot share an address, so a duplicate is possible only if the cluster knows the node by a
 /// different address. That address is probed, and any response is an error. A node without a
 /// placement map probes `before` instead. Returns the probed address. The probe is skipped if the
-/// address equals `silent`.
+/// address equals `unresponsive`.
 pub(crate) async fn ensure_no_duplicate(
     node: &ShardedRaftNode,
     own: PeerAddr,
     before: PeerAddr,
-    silent: Option<PeerAddr>,
+    unresponsive: Option<PeerAddr>,
 ) -> Result<Option<PeerAddr>, ServerError> {
     let id = node.id();
     let known = node.map().placement.address(id).and_then(|address| address.parse().ok());
@@ -324,8 +325,8 @@ pub(crate) async fn ensure_no_duplicate(
     if known == own {
         return Ok(None);
     }
-    if silent == Some(known) {
-        return Ok(silent);
+    if unresponsive == Some(known) {
+        return Ok(unresponsive);
     }
     // A probe through the relay would reach this process.
     ensure_not_running(id, known, None).await?;
@@ -342,14 +343,14 @@ async fn ensure_not_running(
     let bind = SocketAddr::from((std::net::Ipv4Addr::UNSPECIFIED, 0));
     let outsider = IrohTransport::bind_with_relay(IrohConfig { secret, bind }, relay).await?;
     outsider.wait_for_relay(PROBE_RELAY_WAIT).await;
-    let answers = aspen_node::is_running(&known, &*outsider).await;
+    let responses = aspen_node::is_running(&known, &*outsider).await;
     outsider.close().await;
     let reason = format!(
         "another process is running as node {id} at {}: this directory is a copy and must not be \
          used; join with an empty directory",
         known.addr
     );
-    snafu::ensure!(!answers, MismatchSnafu { reason });
+    snafu::ensure!(!responses, MismatchSnafu { reason });
     Ok(())
 }
 

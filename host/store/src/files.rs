@@ -219,7 +219,9 @@ mod tests {
             (IoThrottle::new(), WRITE_BACK_BYTES),
             (IoThrottle::unlimited(), WRITE_BACK_WINDOW_BYTES),
         ] {
-            let (mut started, mut finished, mut peak) = (0, 0, 0);
+            let mut started = 0;
+            let mut finished = 0;
+            let mut peak = 0;
             let write = |offset, wait| {
                 started = u64::max(started, offset + WRITE_BACK_BYTES);
                 peak = u64::max(peak, started - finished);
@@ -233,7 +235,8 @@ mod tests {
 
     #[test]
     fn storage_growing_file_writes_back_only_new_chunks() {
-        let (file, chunk) = (tempfile::NamedTempFile::new().unwrap(), WRITE_BACK_BYTES);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let chunk = WRITE_BACK_BYTES;
         file.as_file().set_len(chunk).unwrap();
         let mut growing = GrowingFile::open(file.path()).unwrap();
         for (length, written) in

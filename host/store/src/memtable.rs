@@ -246,7 +246,8 @@ mod tests {
     #[test]
     fn storage_large_memtable_merges_its_sorted_runs() {
         let count = 2 * MEMTABLE_RUN_KEYS as u64 + 10;
-        let (mut large, all) = (Memtable::default(), KeyRange::stored());
+        let mut large = Memtable::default();
+        let all = KeyRange::stored();
         // A prime step interleaves the runs. Each key is written twice.
         for (step, key) in (0..2 * count).map(|step| (step, step * 7_919 % count)) {
             large.insert(Key::new(key.to_be_bytes()).unwrap(), None);
@@ -267,7 +268,8 @@ mod tests {
 
     #[test]
     fn storage_memtables_merge_without_affecting_readers() {
-        let (mut memtables, mut readers) = (Memtables::default(), vec![]);
+        let mut memtables = Memtables::default();
+        let mut readers = vec![];
         for batch in 0..1000 {
             memtables.push(memtable(batch * 3..batch * 3 + 3), 0);
             readers.push(memtables.clone());

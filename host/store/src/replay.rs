@@ -55,7 +55,8 @@ impl Replay {
     /// modified, so it must be a copy. The change log is not needed and may be corrupt.
     pub fn resume(config: StateConfig) -> Result<Replay, StoreError> {
         let StateConfig { dir, shard, router, identity, purged, .. } = config;
-        let (owner, snapshots) = (Owner { identity, shard }, Snapshots::open(&dir)?);
+        let owner = Owner { identity, shard };
+        let snapshots = Snapshots::open(&dir)?;
         Self::of(recovery::recover(&dir, &owner, router, purged, &snapshots, false)?)
     }
 

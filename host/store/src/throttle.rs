@@ -245,7 +245,8 @@ mod tests {
 
     #[test]
     fn storage_boost_releases_a_blocked_thread_on_its_own_node_only() {
-        let (throttle, other) = (IoThrottle::new(), IoThrottle::new());
+        let throttle = IoThrottle::new();
+        let other = IoThrottle::new();
         let clone = throttle.clone();
         let blocked = std::thread::spawn(move || clone.acquire(YEAR_OF_BYTES));
         while throttle.is_granted(throttle.reserve(0)) {
@@ -262,7 +263,8 @@ mod tests {
 
     #[test]
     fn storage_timed_boost_expires() {
-        let (throttle, start) = (IoThrottle::new(), Instant::now());
+        let throttle = IoThrottle::new();
+        let start = Instant::now();
         throttle.boost_for(10 * SECOND);
         throttle.boost_for(SECOND);
         assert!(throttle.0.lock().is_boosted(start + 9 * SECOND));

@@ -66,7 +66,8 @@ pub fn from_path(path: &Path, options: &Options) -> Result<String, ClientGenErro
         // Check that the file exists first, because wit-parser's error for a missing file spans
         // many lines.
         std::fs::metadata(path).context(ReadSnafu { path })?;
-        let (world, name) = (options.world.as_deref(), options.name.as_deref());
+        let world = options.world.as_deref();
+        let name = options.name.as_deref();
         return Ok(write_in(options.language, &wit::from_wit(path, world, name)?));
     }
     let bytes = std::fs::read(path).context(ReadSnafu { path })?;

@@ -83,7 +83,9 @@ impl Sources {
         let id = |metadata: &Metadata| (metadata.dev(), metadata.ino());
         let skipped = self.excluded.iter().chain([&self.root]).flat_map(fs::metadata);
         let mut skipped: BTreeSet<_> = skipped.map(|metadata| id(&metadata)).collect();
-        let (mut files, mut pending, mut entries) = (BTreeMap::new(), vec![self.root.clone()], 0);
+        let mut files = BTreeMap::new();
+        let mut pending = vec![self.root.clone()];
+        let mut entries = 0;
         while let Some(dir) = pending.pop() {
             for entry in fs::read_dir(dir).into_iter().flatten().map_while(Result::ok) {
                 entries += 1;
@@ -92,7 +94,8 @@ impl Sources {
                         "more than {ENTRIES_MAX} files; move the function to its own directory"
                     )));
                 }
-                let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+                let path = entry.path();
+                let name = entry.file_name().to_string_lossy().into_owned();
                 let Ok(metadata) = fs::metadata(&path) else { continue };
                 let is_ignored = name.starts_with('.') || GENERATED.contains(&&*name);
                 if is_ignored || skipped.contains(&id(&metadata)) {
@@ -143,7 +146,8 @@ mod tests {
         };
         std::os::unix::fs::symlink(".", root.path().join("cycle")).unwrap();
         for name in ["src/build/mod.rs", "app.py", "app.ts", "wit/a.wit", "requirements.txt"] {
-            let (path, temporary) = (root.path().join(name), root.path().join("4913"));
+            let path = root.path().join(name);
+            let temporary = root.path().join("4913");
             for text in ["created", "old"] {
                 write(&path, text);
                 expect(Change::Edited);

@@ -120,7 +120,7 @@ impl TestEngine {
     /// Returns an error if the connection fails.
     pub fn serve(&self, mut stream: &UnixStream) -> io::Result<()> {
         for line in BufReader::new(stream).lines() {
-            let response = self.answer(&line?);
+            let response = self.respond(&line?);
             let response = response.unwrap_or_else(|error| json!({ "refused": error.to_string() }));
             stream.write_all(format!("{response}\n").as_bytes())?;
         }
@@ -132,7 +132,7 @@ impl TestEngine {
         self.calls.lock().clone()
     }
 
-    fn answer(&self, line: &str) -> Result<Json, Error> {
+    fn respond(&self, line: &str) -> Result<Json, Error> {
         match serde_json::from_str(line)? {
             Request::Describe => Ok(json!({ "functions": self.manifest.functions })),
             Request::Call(request) => self.call(*request),
@@ -143,11 +143,13 @@ impl TestEngine {
     /// Expires the next key or fires the next timer. The response has no time if nothing is due.
     fn advance(&self, request: CallRequest) -> Result<Json, Error> {
         let model = load(&self.manifest, &request.records)?;
-        let (now_ms, until_ms) = (request.time_ms.parse()?, request.until_ms.parse()?);
+        let now_ms = request.time_ms.parse()?;
+        let until_ms = request.until_ms.parse()?;
         let Some(mut event) = deadlines::next(&model, &self.manifest, now_ms, until_ms)? else {
             return Ok(json!({ "time_ms": null }));
         };
-        let (name, time_ms) = (event.name.clone(), event.time_ms.to_string());
+        let name = event.name.clone();
+        let time_ms = event.time_ms.to_string();
         let Some((function, args)) = event.call.take() else {
             let revision = Revision::new(request.revision.parse()?).next();
             let (written, deleted) = changes(&model, event.writes, revision)?;
@@ -156,7 +158,8 @@ impl TestEngine {
                 "revision": revision.get().to_string(), "written": written, "deleted": deleted,
             }));
         };
-        let (timer, time) = (Some(event), json!(time_ms));
+        let timer = Some(event);
+        let time = json!(time_ms);
         let request = CallRequest { function, args, time_ms, timer, cross_shard: false, ..request };
         let mut response = self.call(request)?;
         if let Some(fault) = response["fault"].as_str() {
@@ -260,7 +263,8 @@ impl<'a> RuleCheck<'a> {
 
     /// Returns the reason why a cluster would reject a cross-shard call with these reads.
     fn limit_fault(&self, writes: usize) -> Option<String> {
-        let (reads, bytes) = (self.reads.get(), self.read.borrow().values().sum::<usize>());
+        let reads = self.reads.get();
+        let bytes = self.read.borrow().values().sum::<usize>();
         let refusal = if reads + writes > TXN_OPS_MAX {
             Refusal::TooManyReadsAndWrites { reads: reads as u64, writes: writes as u64 }
         } else if bytes > READ_BYTES_MAX {
@@ -408,7 +412,8 @@ fn changes(
     writes: Vec<WriteOp>,
     revision: Revision,
 ) -> Result<(Vec<Json>, Vec<Json>), Error> {
-    let (mut written, mut deleted) = (vec![], vec![]);
+    let mut written = vec![];
+    let mut deleted = vec![];
     for write in writes {
         match write {
             WriteOp::Set { key, value, .. } => {

@@ -127,7 +127,7 @@ impl Injection<'_> {
         Ok(self.operator.status().into_iter().find(|it| it.node == id).ok_or("no response")?)
     }
 
-    fn count_silent(&self, hosts: &[usize]) -> u64 {
+    fn count_unresponsive(&self, hosts: &[usize]) -> u64 {
         let alive: Vec<_> = self.operator.status().iter().map(|it| it.node).collect();
         hosts.iter().filter(|host| !alive.contains(&self.cluster.nodes[**host].id)).count() as u64
     }
@@ -135,10 +135,10 @@ impl Injection<'_> {
     fn kill(&mut self, count: usize) -> Result<u64> {
         let victims = self.hosts[..count].to_vec();
         self.cluster.processes.kill(&victims)?;
-        let silent = self.count_silent(&victims);
+        let unresponsive = self.count_unresponsive(&victims);
         self.hold()?;
         victims.iter().try_for_each(|host| self.cluster.processes.restart(*host))?;
-        Ok(silent)
+        Ok(unresponsive)
     }
 
     fn pause(&mut self, count: usize) -> Result<u64> {
@@ -146,12 +146,12 @@ impl Injection<'_> {
         victims
             .iter()
             .try_for_each(|host| self.cluster.processes.node(*host)?.signal(Signal::STOP))?;
-        let silent = self.count_silent(&victims);
+        let unresponsive = self.count_unresponsive(&victims);
         self.hold()?;
         victims
             .iter()
             .try_for_each(|host| self.cluster.processes.node(*host)?.signal(Signal::CONT))?;
-        Ok(silent)
+        Ok(unresponsive)
     }
 
     fn partition<T>(

@@ -8,7 +8,7 @@ use crate::check::{Check, Result, Verdict};
 use crate::faults::Fault;
 use crate::run::{self, Plan, Run};
 use crate::site::{Sample, Status};
-use crate::{cluster, plot, system, workloads};
+use crate::{hosts, plot, system, workloads};
 
 /// The most lines of a counterexample on the page. `checks.log` has all of them.
 const EXAMPLE_LINES: usize = 25;
@@ -29,13 +29,13 @@ pub fn write(path: &Path, build: &str, run: &Run, control: Option<&Run>) -> Resu
         machine = system::machine()?,
         date = humantime::format_rfc3339_seconds(SystemTime::now()),
         options = options(&run.plan),
-        nodes = cluster::NODES,
-        shards = cluster::SHARDS,
-        replicas = cluster::REPLICAS,
+        nodes = hosts::NODES,
+        shards = hosts::SHARDS,
+        replicas = hosts::REPLICAS,
         round_trip = run::ROUND_TRIP,
         workers = run.workers,
-        timeout = cluster::TIMEOUT,
-        patience = cluster::PATIENCE,
+        timeout = hosts::TIMEOUT,
+        patience = hosts::PATIENCE,
         workloads =
             lines(workloads::ALL.map(|it| format!("- **{}**: {}", it.name, it.description))),
         faults = lines(run.plan.faults.iter().map(|fault| fault_row(run, *fault))),

@@ -57,7 +57,7 @@ pub fn draw(path: &Path, title: &str, run: &Run, samples: &[Sample]) -> Result<(
     let time = |at| (at as f64 + 0.5) / count as f64 * end;
     let mut intervals: Vec<_> = (0..count).map(|at| (time(at), vec![], false)).collect();
     for sample in samples {
-        let at = (minutes(sample.begun) / end * count as f64) as usize;
+        let at = (minutes(sample.started) / end * count as f64) as usize;
         let Some((_, latencies, has_timeout)) = intervals.get_mut(at) else { continue };
         match sample.status {
             Status::Ok => latencies.push(sample.latency.as_secs_f64() * 1e3),

@@ -191,9 +191,9 @@ impl Run {
             if turn == 0 {
                 round.sort_by_cached_key(|_| choices.below(u64::MAX));
             }
-            let (fault, begun) = (round[turn], start.elapsed());
+            let (fault, started) = (round[turn], start.elapsed());
             let (name, now) = (fault.name(), std::time::SystemTime::now());
-            writeln!(log, "{} {begun:.3?} {name}", humantime::format_rfc3339_millis(now))?;
+            writeln!(log, "{} {started:.3?} {name}", humantime::format_rfc3339_millis(now))?;
             let effect = faults::inject(fault, cluster, operator, choices.below(u64::MAX));
             let effect = effect.map_err(|error| format!("{name}: {error}"))?;
             let repaired = start.elapsed();
@@ -202,9 +202,9 @@ impl Run {
                 stuck.map_or(Ok(()), |it| Err(format!("a worker of {} is stuck", it.name).into()))
             });
             let recovery = start.elapsed() - repaired;
-            self.episodes.push(Episode { fault, time: begun..repaired, effect, recovery });
+            self.episodes.push(Episode { fault, time: started..repaired, effect, recovery });
             progress?;
-            let (at, unit) = (begun.as_secs(), fault.evidence());
+            let (at, unit) = (started.as_secs(), fault.evidence());
             eprintln!("{at:5} s  {name:9}  {effect} {unit}; recovered in {recovery:.1?}");
             eventually(&format!("recovery from {name}"), || cluster.health(operator))?;
             if has_failed() && plan.bug.is_none() {
@@ -228,9 +228,9 @@ impl Run {
         let mut file = BufWriter::new(File::create(self.plan.directory.join("requests.csv"))?);
         writeln!(file, "workload,begun_ms,latency_us,status")?;
         for (workload, samples) in workloads::ALL.iter().zip(&self.samples) {
-            for Sample { begun, latency, status } in samples {
-                let (begun, latency) = (begun.as_millis(), latency.as_micros());
-                writeln!(file, "{},{begun},{latency},{status:?}", workload.name)?;
+            for Sample { started, latency, status } in samples {
+                let (started, latency) = (started.as_millis(), latency.as_micros());
+                writeln!(file, "{},{started},{latency},{status:?}", workload.name)?;
             }
         }
         Ok(file.flush()?)

@@ -47,7 +47,7 @@ struct Log {
 
 #[derive(Clone, Copy)]
 pub struct Sample {
-    pub begun: Duration,
+    pub started: Duration,
     pub latency: Duration,
     pub status: Status,
 }
@@ -118,12 +118,12 @@ impl Worker<'_> {
         !is_over.load(Relaxed)
     }
 
-    pub fn record(&self, begun: Instant, status: Status) {
-        let (latency, begun) = (begun.elapsed(), begun - self.site.shared.start);
+    pub fn record(&self, started: Instant, status: Status) {
+        let (latency, started) = (started.elapsed(), started - self.site.shared.start);
         let mut log = self.site.log();
-        log.samples.push(Sample { begun, latency, status });
+        log.samples.push(Sample { started, latency, status });
         if status == Status::Ok {
-            log.progress[self.number as usize] = Some(begun);
+            log.progress[self.number as usize] = Some(started);
         }
     }
 
@@ -133,7 +133,7 @@ impl Worker<'_> {
         request: impl Future<Output = std::result::Result<T, Error>>,
     ) -> Result<Option<T>> {
         use ErrorKind::{Conflict, OutcomeUnknown, Unavailable};
-        let begun = Instant::now();
+        let started = Instant::now();
         let result = request.await;
         let status = match &result {
             Ok(_) => Status::Ok,
@@ -145,7 +145,7 @@ impl Worker<'_> {
             }
             Err(error) => return Err(format!("unexpected {}: {error}", error.kind()).into()),
         };
-        self.record(begun, status);
+        self.record(started, status);
         Ok(result.map_err(|error| self.last_error.set(error.to_string())).ok())
     }
 
@@ -156,8 +156,8 @@ impl Worker<'_> {
         request: impl AsyncFn(&Client) -> std::result::Result<T, Error>,
     ) -> Result<T> {
         let key = self.site.shared.last_id.fetch_add(1, Relaxed).to_string();
-        let (client, begun) = (self.client.with_idempotency_key(key)?, Instant::now());
-        while begun.elapsed() < PATIENCE {
+        let (client, started) = (self.client.with_idempotency_key(key)?, Instant::now());
+        while started.elapsed() < PATIENCE {
             match self.attempt(request(&client)).await? {
                 Some(reply) => return Ok(reply),
                 None => sleep(self.site.shared.interval).await,

@@ -1,6 +1,6 @@
 //! Finds, classifies and reports dependency cycles, simplest kinds first.
 
-use crate::history::edges::{Edge, Edges, Why, add_time, explain};
+use crate::history::edges::{Edge, Edges, Reason, add_time, explain};
 use crate::history::explain::{list, name};
 use crate::history::graph::{Graph, Level};
 use crate::history::index::Index;
@@ -19,12 +19,12 @@ const PLAIN_MAX: usize = 6;
 const SHORTENED_MAX: usize = 10_000;
 
 /// The edge sets to search, in order. A cycle is classified by the first set that contains it.
-const LEVELS: [&[Why]; 5] = [
-    &[Why::Replaces],
-    &[Why::Replaces, Why::Reads],
-    &[Why::Replaces, Why::Reads, Why::IsReplaced],
-    &[Why::Replaces, Why::Reads, Why::IsReplaced, Why::IsJoined],
-    &[Why::Replaces, Why::Reads, Why::IsReplaced, Why::IsJoined, Why::Time],
+const LEVELS: [&[Reason]; 5] = [
+    &[Reason::Replaces],
+    &[Reason::Replaces, Reason::Reads],
+    &[Reason::Replaces, Reason::Reads, Reason::IsReplaced],
+    &[Reason::Replaces, Reason::Reads, Reason::IsReplaced, Reason::IsJoined],
+    &[Reason::Replaces, Reason::Reads, Reason::IsReplaced, Reason::IsJoined, Reason::Time],
 ];
 
 /// Finds a short cycle in every part of the history that has one.
@@ -59,9 +59,9 @@ pub fn check_cycles(
 /// Shortens a cycle by skipping the steps between two writers of the same key, and then the steps
 /// between two transactions that are ordered in real time.
 fn shorten(index: &Index<'_>, mut cycle: Vec<Edge>) -> Vec<Edge> {
-    merge(&mut cycle, &[Why::Replaces]);
-    merge(&mut cycle, &[Why::IsReplaced, Why::IsJoined]);
-    let has_time = cycle.iter().any(|edge| edge.why == Why::Time);
+    merge(&mut cycle, &[Reason::Replaces]);
+    merge(&mut cycle, &[Reason::IsReplaced, Reason::IsJoined]);
+    let has_time = cycle.iter().any(|edge| edge.reason == Reason::Time);
     let is_plain = !has_time && cycle.len() <= PLAIN_MAX;
     if is_plain || cycle.len() > SHORTENED_MAX {
         return cycle;
@@ -69,7 +69,7 @@ fn shorten(index: &Index<'_>, mut cycle: Vec<Edge>) -> Vec<Edge> {
     while let Some((from, skipped)) = shortcut(index, &cycle) {
         cycle.rotate_left(from);
         let to = cycle[skipped].from;
-        let edge = Edge { from: cycle[0].from, to, why: Why::Time, key: 0, state: 0 };
+        let edge = Edge { from: cycle[0].from, to, reason: Reason::Time, key: 0, state: 0 };
         cycle.splice(0..skipped, [edge]);
     }
     cycle
@@ -77,13 +77,13 @@ fn shorten(index: &Index<'_>, mut cycle: Vec<Edge>) -> Vec<Edge> {
 
 /// Merges each edge of the given types with a following edge that leads to a later writer of the
 /// same key.
-fn merge(cycle: &mut Vec<Edge>, reasons: &[Why]) {
+fn merge(cycle: &mut Vec<Edge>, reasons: &[Reason]) {
     let mut at = 0;
     while at < cycle.len() && cycle.len() > 2 {
         let next = (at + 1) % cycle.len();
         let (edge, later) = (cycle[at], cycle[next]);
-        let is_same = later.why == Why::Replaces && later.key == edge.key;
-        if is_same && reasons.contains(&edge.why) {
+        let is_same = later.reason == Reason::Replaces && later.key == edge.key;
+        if is_same && reasons.contains(&edge.reason) {
             cycle[at] = Edge { to: later.to, state: later.state, ..edge };
             cycle.remove(next);
             at -= usize::from(next < at);
@@ -112,28 +112,28 @@ fn violation(index: &Index<'_>, timelines: &[Timeline<'_>], cycle: &[Edge]) -> V
     text.push_str(&list(index, &transactions));
     for edge in cycle {
         let (from, to) = (name(edge.from as usize), name(edge.to as usize));
-        let why = explain(index, timelines, edge);
-        text.push_str(&format!("\n  {from} before {to}: {why}"));
+        let reason = explain(index, timelines, edge);
+        text.push_str(&format!("\n  {from} before {to}: {reason}"));
     }
     Violation { kind: kind(cycle), transactions, text }
 }
 
 /// Classifies a cycle by its edge types.
 fn kind(cycle: &[Edge]) -> Kind {
-    let count = |why: Why| cycle.iter().filter(|edge| edge.why == why).count();
-    let is_anti = |edge: &Edge| matches!(edge.why, Why::IsReplaced | Why::IsJoined);
+    let count = |reason: Reason| cycle.iter().filter(|edge| edge.reason == reason).count();
+    let is_anti = |edge: &Edge| matches!(edge.reason, Reason::IsReplaced | Reason::IsJoined);
     let antis = cycle.iter().filter(|edge| is_anti(edge)).count();
     let one_key = cycle.iter().all(|edge| edge.key == cycle[0].key);
     let mut pairs = cycle.iter().zip(cycle.iter().cycle().skip(1));
     let adjacent = pairs.any(|(a, b)| is_anti(a) && is_anti(b));
-    match (count(Why::Time), antis) {
-        (1.., 0) if count(Why::Reads) > 0 => Kind::FutureRead,
+    match (count(Reason::Time), antis) {
+        (1.., 0) if count(Reason::Reads) > 0 => Kind::FutureRead,
         (1.., 0) => Kind::WriteOrder,
         (1.., _) => Kind::StaleRead,
-        (0, _) if count(Why::IsJoined) > 0 => Kind::Phantom,
-        (0, 0) if count(Why::Reads) > 0 => Kind::CircularReads,
+        (0, _) if count(Reason::IsJoined) > 0 => Kind::Phantom,
+        (0, 0) if count(Reason::Reads) > 0 => Kind::CircularReads,
         (0, 0) => Kind::WriteCycle,
-        (0, 1) if one_key && count(Why::Reads) == 0 => Kind::LostUpdate,
+        (0, 1) if one_key && count(Reason::Reads) == 0 => Kind::LostUpdate,
         (0, 1) => Kind::ReadSkew,
         (0, _) if adjacent => Kind::WriteSkew,
         (0, _) => Kind::LongFork,

@@ -16,7 +16,7 @@ use crate::history::{Operation, Transaction};
 pub struct Edge {
     pub from: u32,
     pub to: u32,
-    pub why: Why,
+    pub reason: Reason,
     /// The key. Unused for real-time edges.
     pub key: u32,
     /// The state that was read, replaced or written. Unused for real-time edges.
@@ -25,7 +25,7 @@ pub struct Edge {
 
 /// The type of dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Why {
+pub enum Reason {
     /// `to` wrote a later state of a key than `from`.
     Replaces = 1,
     /// `to` read the state that `from` wrote, or a later one.
@@ -58,10 +58,10 @@ impl<'i, 'a> Edges<'i, 'a> {
         edges
     }
 
-    fn add(&mut self, from: usize, to: usize, why: Why, key: u32, state: usize) {
+    fn add(&mut self, from: usize, to: usize, reason: Reason, key: u32, state: usize) {
         if from != to {
             let (from, to, state) = (from as u32, to as u32, state as u32);
-            self.all.push(Edge { from, to, why, key, state });
+            self.all.push(Edge { from, to, reason, key, state });
         }
     }
 
@@ -69,7 +69,7 @@ impl<'i, 'a> Edges<'i, 'a> {
         let mut before = None;
         for (at, state) in timeline.states.iter().enumerate() {
             if let (Some(before), Some(writer)) = (before, state.writer) {
-                self.add(before, writer, Why::Replaces, timeline.key, at);
+                self.add(before, writer, Reason::Replaces, timeline.key, at);
             }
             before = state.writer.or(before);
         }
@@ -79,7 +79,7 @@ impl<'i, 'a> Edges<'i, 'a> {
         for sighting in sightings(self.index, reader) {
             let timeline = &self.timelines[sighting.key as usize];
             if let Some(state) = timeline.find(sighting.record) {
-                self.add_read(reader, timeline, (state, state), Why::IsReplaced);
+                self.add_read(reader, timeline, (state, state), Reason::IsReplaced);
             }
         }
         let mut own: Vec<&str> = vec![];
@@ -87,18 +87,18 @@ impl<'i, 'a> Edges<'i, 'a> {
         for operation in &transaction.operations {
             match operation {
                 Operation::Get { key, found: None } if !own.contains(&&key[..]) => {
-                    self.add_absence(reader, self.index.number(key), Why::IsReplaced);
+                    self.add_absence(reader, self.index.number(key), Reason::IsReplaced);
                 }
                 // A delete that returned version 0 observed that the key was absent.
                 Operation::Delete { key, version: Some(0) } if !own.contains(&&key[..]) => {
-                    self.add_absence(reader, self.index.number(key), Why::IsReplaced);
+                    self.add_absence(reader, self.index.number(key), Reason::IsReplaced);
                 }
                 Operation::Scan { start, end, found } => {
                     let found: Vec<&str> = found.iter().map(|(key, _)| &key[..]).collect();
                     for key in self.index.range(start, end.as_deref()) {
                         let name = self.index.keys[key as usize];
                         if !own.contains(&name) && found.binary_search(&name).is_err() {
-                            self.add_absence(reader, key, Why::IsJoined);
+                            self.add_absence(reader, key, Reason::IsJoined);
                         }
                     }
                 }
@@ -108,25 +108,31 @@ impl<'i, 'a> Edges<'i, 'a> {
         }
     }
 
-    fn add_absence(&mut self, reader: usize, key: u32, why: Why) {
+    fn add_absence(&mut self, reader: usize, key: u32, reason: Reason) {
         let timeline = &self.timelines[key as usize];
         let absence = timeline.absence(self.index, reader);
-        self.add_read(reader, timeline, (absence.first, absence.last), why);
+        self.add_read(reader, timeline, (absence.first, absence.last), reason);
     }
 
     /// Adds the edges for a read that may have observed any state from `at.0` to `at.1`. The read
     /// follows the write of the first state and precedes the write that replaced the last.
-    fn add_read(&mut self, reader: usize, timeline: &Timeline<'_>, at: (usize, usize), why: Why) {
+    fn add_read(
+        &mut self,
+        reader: usize,
+        timeline: &Timeline<'_>,
+        at: (usize, usize),
+        reason: Reason,
+    ) {
         let writer = |state: usize| timeline.states[state].writer;
         if let Some(state) = timeline.written_before(at.0)
             && let Some(writer) = writer(state)
         {
-            self.add(writer, reader, Why::Reads, timeline.key, state);
+            self.add(writer, reader, Reason::Reads, timeline.key, state);
         }
         if let Some(state) = timeline.written_after(at.1)
             && let Some(writer) = writer(state)
         {
-            self.add(reader, writer, why, timeline.key, state);
+            self.add(reader, writer, reason, timeline.key, state);
         }
     }
 }
@@ -146,7 +152,7 @@ pub fn add_time(history: &History, happened: &[bool], edges: &mut Vec<Edge>) -> 
     ends.sort_by_key(end);
     let times: Vec<u64> = ends.iter().map(end).collect();
     let moment = |number: usize| (transactions.len() + number) as u32;
-    let mut add = |from, to| edges.push(Edge { from, to, why: Why::Time, key: 0, state: 0 });
+    let mut add = |from, to| edges.push(Edge { from, to, reason: Reason::Time, key: 0, state: 0 });
     for (number, at) in ends.iter().enumerate() {
         add(*at as u32, moment(number));
         if number > 0 {
@@ -172,24 +178,24 @@ pub fn explain(index: &Index<'_>, timelines: &[Timeline<'_>], edge: &Edge) -> St
         let wrote = if state.is_present { "wrote" } else { "deleted" };
         (wrote, index.keys[edge.key as usize], format!("{exact}s{shard}:r{}", state.revision))
     };
-    match edge.why {
-        Why::Replaces => {
+    match edge.reason {
+        Reason::Replaces => {
             let (wrote, key, revision) = state();
             format!("{to} {wrote} {key} at {revision}, later than {from} did")
         }
-        Why::Reads => {
+        Reason::Reads => {
             let (wrote, key, revision) = state();
             format!("{to} saw {key} as {from} {wrote} it at {revision}, or later")
         }
-        Why::IsReplaced => {
+        Reason::IsReplaced => {
             let (wrote, key, revision) = state();
             format!("{from} saw {key} from before {to} {wrote} it at {revision}")
         }
-        Why::IsJoined => {
+        Reason::IsJoined => {
             let (wrote, key, revision) = state();
             format!("{from} did not scan {key}, which {to} {wrote} at {revision}")
         }
-        Why::Time => {
+        Reason::Time => {
             let [first, second]: [&Transaction; 2] =
                 [edge.from, edge.to].map(|at| index.transaction(at as usize));
             let (ended, began) = (first.completed, second.invoked);

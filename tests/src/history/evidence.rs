@@ -193,8 +193,8 @@ impl<'a> Evidence<'a> {
         }
         let same_key = shown_by.is_none_or(|key| key == sighting.key);
         let kind = if same_key { Kind::DuplicateWrite } else { Kind::TornTransaction };
-        let why = format!("{} wrote at r{before} of shard s{shard}", name(writer));
-        self.report(index, kind, sighting, &[reader, writer], &why);
+        let reason = format!("{} wrote at r{before} of shard s{shard}", name(writer));
+        self.report(index, kind, sighting, &[reader, writer], &reason);
         false
     }
 
@@ -204,13 +204,13 @@ impl<'a> Evidence<'a> {
         kind: Kind,
         sighting: &Sighting<'_>,
         transactions: &[usize],
-        why: &str,
+        reason: &str,
     ) {
         if !self.reported.insert((kind, sighting.key, sighting.record.mod_revision)) {
             return;
         }
         let (reader, key) = (name(transactions[0]), index.keys[sighting.key as usize]);
-        let mut text = format!("{reader} read {key}: {}; {why}", sighting.record);
+        let mut text = format!("{reader} read {key}: {}; {reason}", sighting.record);
         text.push_str(&list(index, transactions));
         self.violations.push(Violation { kind, transactions: transactions.to_vec(), text });
     }

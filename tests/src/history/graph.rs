@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::history::edges::{Edge, Why};
+use crate::history::edges::{Edge, Reason};
 
 /// Maximum number of edges examined when searching a strongly connected component for its shortest
 /// cycle. Examining this many takes about 100 ms.
@@ -21,18 +21,18 @@ pub struct Graph {
     edges: Vec<Edge>,
 }
 
-/// The edge types to follow, as a bitmask of [`Why`].
+/// The edge types to follow, as a bitmask of [`Reason`].
 #[derive(Clone, Copy)]
 pub struct Level(u8);
 
 impl Level {
     /// Selects the given edge types.
-    pub fn of(reasons: &[Why]) -> Level {
-        Level(reasons.iter().map(|why| *why as u8).sum())
+    pub fn of(reasons: &[Reason]) -> Level {
+        Level(reasons.iter().map(|reason| *reason as u8).sum())
     }
 
     fn has(self, edge: &Edge) -> bool {
-        self.0 & edge.why as u8 != 0
+        self.0 & edge.reason as u8 != 0
     }
 }
 

@@ -15,7 +15,7 @@ use aspen_core::state::State;
 use aspen_core::transaction::Transact;
 use aspen_core::two_phase::{CommitReply, Decide, Decision, Finish};
 
-use crate::script::print::{print, print_answer, print_decision};
+use crate::script::print::{print, print_decision, print_response};
 use crate::script::words::{first_word, numbered};
 use crate::script::world::World;
 
@@ -70,7 +70,7 @@ impl Attempts {
         transact: Transact,
     ) -> Vec<String> {
         let nonce = numbered(name, 't', "an attempt such as t1");
-        let txn = TxnId { begun: Timestamp::new(world.clock), coordinator, nonce };
+        let txn = TxnId { started: Timestamp::new(world.clock), coordinator, nonce };
         world.name(&txn.to_string(), name);
         let split = Split::new(&world.router(), &transact).expect("begin has tried it");
         let coordinator = Coordinator::new(txn, split.with(txn.coordinator), None);
@@ -168,7 +168,7 @@ impl Attempt {
     /// arrived.
     fn lose(&mut self, name: &str, action: Action) -> Vec<String> {
         match action {
-            Action::Prepare(shard, _) => self.report(name, Event::Silent(shard)),
+            Action::Prepare(shard, _) => self.report(name, Event::Unresponsive(shard)),
             Action::Decide(_) => self.report(name, Event::Decided(None)),
             _ => vec![],
         }
@@ -182,7 +182,7 @@ impl Attempt {
             actions.partition(|action| matches!(action, Action::Reply(_)));
         for reply in replies {
             if let Action::Reply(reply) = reply {
-                lines.extend(self.answered(name, reply));
+                lines.extend(self.responded(name, reply));
             }
         }
         if !sent.is_empty() {
@@ -192,17 +192,19 @@ impl Attempt {
         lines
     }
 
-    fn answered(&mut self, name: &str, reply: CoordinatorReply) -> Vec<String> {
+    fn responded(&mut self, name: &str, reply: CoordinatorReply) -> Vec<String> {
         let lines = match reply {
             CoordinatorReply::Outcome(bytes) => {
                 let outcome: Outcome = decode(&bytes).expect("a coordinator encoded it");
                 self.found = Some(bytes);
-                print_answer(&self.transact, &outcome)
+                print_response(&self.transact, &outcome)
             }
             CoordinatorReply::Locked(shard, by) => {
                 vec![format!("try again: {by} holds a lock on {shard}")]
             }
-            CoordinatorReply::Silent(shard) => vec![format!("try again: {shard} is unreachable")],
+            CoordinatorReply::Unresponsive(shard) => {
+                vec![format!("try again: {shard} is unreachable")]
+            }
             CoordinatorReply::Unknown => {
                 vec!["unknown: the decision may have been recorded".into()]
             }
@@ -217,7 +219,7 @@ impl Attempt {
         let command = Command::Conclude(Box::new(outcome));
         let kept = world.apply(self.txn.coordinator, Some(self.request), command);
         let kept: Outcome = decode(&kept).expect("apply encoded it");
-        let lines = print_answer(&self.transact, &kept).into_iter();
+        let lines = print_response(&self.transact, &kept).into_iter();
         lines.map(|line| format!("the client receives {line}")).collect()
     }
 }
@@ -253,8 +255,8 @@ pub fn sweep(world: &mut World) -> Vec<String> {
         let held: Vec<(TxnId, u64)> = held.map(|(txn, held)| (*txn, held.prepare_id)).collect();
         for (txn, prepare_id) in held {
             let home = txn.coordinator;
-            let answer = CommitReply::Results(vec![]);
-            let abort = Decide { txn, decision: Decision::Abort, answer };
+            let response = CommitReply::Results(vec![]);
+            let abort = Decide { txn, decision: Decision::Abort, response };
             let outcome = world.entry(home, None, Command::Decide(abort));
             lines.push(format!("{shard} asks {home} about {txn}: {}", decided(&outcome)));
             let Outcome::Decided(decision) = outcome else { continue };

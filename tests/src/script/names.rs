@@ -57,9 +57,9 @@ pub fn names(world: &World) -> Vec<String> {
     let aliases = world.model(SHARD).aliases().expect("the model never fails");
     let print = |(name, alias): &(Name, std::sync::Arc<aspen_core::view::Alias>)| {
         let history: Vec<String> =
-            alias.history.iter().map(|pointed| pointed.component.to_string()).collect();
+            alias.history.iter().map(|target| target.component.to_string()).collect();
         let canary = alias.canary.as_ref().map(|canary| {
-            format!(", canary {} for {} of 100", canary.pointed.component, canary.percent)
+            format!(", canary {} for {} of 100", canary.target.component, canary.percent)
         });
         format!("{name} -> {}{}", history.join(", "), canary.unwrap_or_default())
     };

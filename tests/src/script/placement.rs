@@ -8,7 +8,7 @@ use aspen_core::placement::{Placement, PlacementChange};
 use crate::script::words::{first_word, number, numbered};
 use crate::script::world::World;
 
-const FOUND: &str = "found NODES shards NUMBER factor NUMBER";
+const FOUND: &str = "bootstrap NODES shards NUMBER factor NUMBER";
 const MOVE: &str = "move sN [from nN] to nN";
 
 /// A cluster's placement map and its unreachable nodes.
@@ -18,8 +18,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// `found NODES shards NUMBER factor NUMBER`: the nodes are n1, n2, ...
-    pub fn found(world: &mut World, words: &str) -> Result<Cluster, Vec<String>> {
+    /// `bootstrap NODES shards NUMBER factor NUMBER`: the nodes are n1, n2, ...
+    pub fn bootstrap(world: &mut World, words: &str) -> Result<Cluster, Vec<String>> {
         let words: Vec<&str> = words.split_whitespace().collect();
         let [nodes, "shards", shards, "factor", factor] = words[..] else { panic!("{FOUND}") };
         let nodes: u64 = number(nodes, FOUND);
@@ -57,7 +57,7 @@ impl Cluster {
     }
 
     /// `down nN`, `up nN`: marks the node as unreachable or reachable.
-    pub fn answer(&mut self, word: &str, rest: &str) -> Vec<String> {
+    pub fn respond(&mut self, word: &str, rest: &str) -> Vec<String> {
         match word {
             "down" => self.down.insert(node(rest)),
             _ => self.down.remove(&node(rest)),

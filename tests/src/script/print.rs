@@ -16,7 +16,7 @@ pub fn print(outcome: &Outcome) -> Vec<String> {
         Outcome::Decided(decision) => print_decision(decision),
         Outcome::Finished => "finished".into(),
         Outcome::Uploaded { .. } => "uploaded".into(),
-        Outcome::Pointed => "pointed".into(),
+        Outcome::AliasSet => "alias set".into(),
         Outcome::NameRemoved { existed: false, .. } => "no such name".into(),
         Outcome::NameRemoved { components, .. } => format!("removed with {components} components"),
         Outcome::TimerSet { due } => format!("due at {} ms", due.get()),
@@ -53,7 +53,7 @@ pub fn print_decision(decision: &Decision) -> String {
 }
 
 /// Formats the result of a cross-shard transaction as the client sees it.
-pub fn print_answer(transact: &Transact, outcome: &Outcome) -> Vec<String> {
+pub fn print_response(transact: &Transact, outcome: &Outcome) -> Vec<String> {
     match outcome {
         Outcome::Committed { succeeded, results, .. } => {
             let branch = if *succeeded { "committed" } else { "committed its else" };

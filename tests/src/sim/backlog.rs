@@ -78,13 +78,13 @@ impl Backlog<'_> {
         };
         let small = async {
             while !is_done.get() {
-                let begun = Instant::now();
+                let started = Instant::now();
                 if rand::random() {
                     self.put(quiet, 0, 8).await?;
                 } else {
                     self.client.get(self.key(quiet, 0)).await?;
                 }
-                let (took, busy) = (begun.elapsed(), self.busy);
+                let (took, busy) = (started.elapsed(), self.busy);
                 assert!(took < limit, "isolation: {quiet} waited {took:?} for {busy}");
             }
             Ok(())
@@ -115,12 +115,12 @@ impl Backlog<'_> {
         let mut shards = (0..cluster.shards).map(ShardId::new);
         let remote = shards.find(|shard| cluster.leader(*shard) != cluster.leader(self.busy));
         let remote = remote.expect("the leaders are balanced");
-        let (value, begun) = (vec![1; VALUE_BYTES_MAX * 3 / 4], Instant::now());
+        let (value, started) = (vec![1; VALUE_BYTES_MAX * 3 / 4], Instant::now());
         let txn = self.client.transaction().put(self.key(self.busy, 0), value.clone());
         txn.put(self.key(remote, 0), value.clone()).commit().await?;
         // Both values travel to the coordinator, share a link from there, and one is replicated.
         let ideal = Duration::from_secs_f64(5.0 * value.len() as f64 / self.bandwidth);
-        let took = begun.elapsed();
+        let took = started.elapsed();
         assert!(took < ideal.mul_f64(1.5), "pipeline: a transaction took {took:?}, not {ideal:?}");
         sleep(ideal / 2).await;
         Ok(())
@@ -176,7 +176,7 @@ impl Backlog<'_> {
     async fn catch_up(&self, follower: u8) {
         let bytes = (self.bandwidth * WRITE_INTERVAL.as_secs_f64() / 2.0) as usize;
         let ideal = (MISSED_VALUES * VALUE_BYTES_MAX) as f64 / (self.bandwidth / 2.0);
-        let (begun, limit) = (Instant::now(), Duration::from_secs_f64(2.0 * ideal) + ADAPT_WAIT);
+        let (started, limit) = (Instant::now(), Duration::from_secs_f64(2.0 * ideal) + ADAPT_WAIT);
         let mut writes = vec![];
         loop {
             let wanted = self.applied(self.leader());
@@ -186,7 +186,7 @@ impl Backlog<'_> {
                 writes.push(madsim::task::spawn(write));
                 sleep(WRITE_INTERVAL).await;
             }
-            let (applied, took) = (self.applied(follower), begun.elapsed());
+            let (applied, took) = (self.applied(follower), started.elapsed());
             self.site.trace.event(format_args!("n{follower} is at {applied:?} of {wanted:?}"));
             if applied >= wanted {
                 break;

@@ -115,10 +115,10 @@ async fn go(cluster: &SimCluster, client: &Client, shard: ShardId, from: u8, to:
 async fn begin_move(cluster: &SimCluster, client: &Client, shard: ShardId, from: u8, to: u8) {
     let node = |number: u8| -> NodeId { cluster.node_id(number).expect("the machine has a node") };
     let (from, to) = (node(from), node(to));
-    let begun = Instant::now();
+    let started = Instant::now();
     // The move is rejected while another placement change is in progress.
     while let Err(error) = client.admin().move_replica(shard, Some(from), to).await {
-        assert!(begun.elapsed() < STEP_WAIT, "the move did not start: {error}");
+        assert!(started.elapsed() < STEP_WAIT, "the move did not start: {error}");
         sleep(Duration::from_millis(100)).await;
     }
 }

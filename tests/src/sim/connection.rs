@@ -35,7 +35,7 @@ const SEGMENT_BYTES: usize = 4_800;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The minimum number of round trips before a silent connection closes, as in `net/quic/link`.
-const SILENT_ROUND_TRIPS: u32 = 9;
+const UNRESPONSIVE_ROUND_TRIPS: u32 = 9;
 
 /// Both ends of a connection.
 pub struct Connection {
@@ -152,7 +152,7 @@ impl Connection {
     fn send(&self, call: u64, payload: Payload) {
         let (is_reply, bytes) = match &payload {
             Payload::Request(request) => (false, request.body.len()),
-            Payload::Reply(WireReply::Answered(body)) => (true, body.len()),
+            Payload::Reply(WireReply::Responded(body)) => (true, body.len()),
             Payload::Reply(_) => (true, 0),
         };
         let (mut state, is_large) = (self.lock(), bytes > SMALL_BODY_BYTES_MAX);
@@ -177,12 +177,12 @@ impl Connection {
             tasks.push(madsim::task::spawn(self.clone().transmit(stream, messages, wire)));
             tasks.push(madsim::task::spawn(receive));
         }
-        let silence = self.network.links().round_trip(self.route) * SILENT_ROUND_TRIPS;
-        let mut heard = Instant::now();
-        while heard.elapsed() < silence.clamp(IDLE_TIMEOUT, SILENCE_MAX) {
+        let silence = self.network.links().round_trip(self.route) * UNRESPONSIVE_ROUND_TRIPS;
+        let mut last_contact = Instant::now();
+        while last_contact.elapsed() < silence.clamp(IDLE_TIMEOUT, SILENCE_MAX) {
             sleep(KEEP_ALIVE_INTERVAL).await;
             if self.is_open() && !listener.is_closed() {
-                heard = Instant::now();
+                last_contact = Instant::now();
                 self.lock().packets += 1;
             }
         }

@@ -46,7 +46,10 @@ async fn start_copy(cluster: &SimCluster, number: u8, client: &Client, trace: &T
     cluster.restart(spare);
     sleep(RUN_FOR).await;
     let halted = cluster.halted();
-    assert!(halted.get(&spare).is_some_and(|why| why.contains("copy")), "directories: {halted:?}");
+    assert!(
+        halted.get(&spare).is_some_and(|reason| reason.contains("copy")),
+        "directories: {halted:?}"
+    );
 
     trace.event(format_args!("n{number} is removed, and its copy starts"));
     remove(client, node).await;

@@ -45,7 +45,7 @@ pub struct WireRequest {
 /// A reply on the wire.
 #[derive(Serialize, Deserialize)]
 pub enum WireReply {
-    Answered(Bytes),
+    Responded(Bytes),
     Refused(String),
     /// The connection closed before the response.
     Dismissed,

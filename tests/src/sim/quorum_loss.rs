@@ -117,7 +117,7 @@ fn compare(recovered: &mut Recovered, sent: &BTreeMap<u64, Option<Timestamp>>) {
         let is_doubted = |doubt: &aspen_node::InDoubtTransaction| {
             doubt.kind == aspen_node::InDoubtKind::RolledBack && homes.contains(&doubt.shard)
         };
-        let is_promised = is_covered && !recovered.doubts.iter().any(is_doubted);
-        assert!(!is_promised || present == [true; 2], "recovery: transaction {number} is lost");
+        let is_acknowledged = is_covered && !recovered.doubts.iter().any(is_doubted);
+        assert!(!is_acknowledged || present == [true; 2], "recovery: transaction {number} is lost");
     }
 }

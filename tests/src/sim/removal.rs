@@ -43,9 +43,9 @@ struct Guest {
 }
 
 impl Guest {
-    /// Records that a request started at `begun` was served.
-    fn record_served(&mut self, begun: Instant) {
-        let is_unknown_peer = self.removed.is_some_and(|removed| begun > removed);
+    /// Records that a request started at `started` was served.
+    fn record_served(&mut self, started: Instant) {
+        let is_unknown_peer = self.removed.is_some_and(|removed| started > removed);
         assert!(!is_unknown_peer, "access: a client without permissions is served");
         self.served += 1;
     }
@@ -115,10 +115,10 @@ fn cut_off(cluster: &SimCluster, number: u8, is_cut: bool) {
 /// Reads from any node until the scenario ends.
 async fn read(client: Client, state: Arc<Mutex<Guest>>) {
     while !lock(&state).is_over {
-        let begun = Instant::now();
+        let started = Instant::now();
         let read = client.get_many([KEY], ReadAt::Stale(AGE_MAX)).await;
         if read.is_ok() {
-            lock(&state).record_served(begun);
+            lock(&state).record_served(started);
         }
         sleep(Duration::from_millis(rand::random_range(1..100))).await;
     }

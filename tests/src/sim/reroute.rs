@@ -44,20 +44,20 @@ pub async fn reroute(site: &Site<'_>, client: &Client) {
 async fn fail_over(site: &Site<'_>, limit: Duration) {
     let old = leader(site.cluster, limit).await;
     site.cluster.crash(old).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let new = leader(site.cluster, limit).await;
-    site.trace.event(format_args!("n{new} replaces n{old} after {:.1?}", begun.elapsed()));
+    site.trace.event(format_args!("n{new} replaces n{old} after {:.1?}", started.elapsed()));
     site.cluster.restart(old);
 }
 
 /// Waits until a running node leads the first shard.
 async fn leader(cluster: &SimCluster, limit: Duration) -> u8 {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         if let Some(leader) = cluster.leader(ShardId::new(0)) {
             return leader;
         }
-        assert!(begun.elapsed() < limit, "failover: there is no leader after {limit:?}");
+        assert!(started.elapsed() < limit, "failover: there is no leader after {limit:?}");
         sleep(Duration::from_millis(20)).await;
     }
 }

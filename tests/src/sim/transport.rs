@@ -54,7 +54,7 @@ impl SimTransport {
     /// Answers requests with `handler` until this machine stops.
     pub fn serve(&self, handler: Arc<dyn Handler>) {
         let (local, trace) = (self.local, self.trace.clone());
-        let serve = move |ask| answer(handler.clone(), local, trace.clone(), ask);
+        let serve = move |ask| respond(handler.clone(), local, trace.clone(), ask);
         if self.network.links().wide_area.is_none() {
             return self.endpoint.add_rpc_handler(serve);
         }
@@ -62,8 +62,8 @@ impl SimTransport {
         self.network.listeners().insert(socket_of(&local), listener);
         madsim::task::spawn(async move {
             while let Some((ask, reply)) = requests.recv().await {
-                let answered = serve(ask);
-                madsim::task::spawn(async move { reply(answered.await) });
+                let responded = serve(ask);
+                madsim::task::spawn(async move { reply(responded.await) });
             }
         });
     }
@@ -104,14 +104,14 @@ impl SimTransport {
         let delay = |route| self.network.links().delay(route);
         let travel = async {
             pass(delay((from, to))).await;
-            let answered = self.endpoint.call(socket_of(&peer), ask).await;
+            let responded = self.endpoint.call(socket_of(&peer), ask).await;
             pass(delay((to, from))).await;
-            answered
+            responded
         };
         match timeout(deadline, travel).await {
             // A real transport delivers at most once, so a rejection proves that a write was not
             // applied. Here the duplicate may still succeed, so the rejection is withheld.
-            Ok(Ok(WireReply::Answered(reply)))
+            Ok(Ok(WireReply::Responded(reply)))
                 if is_duplicated && is_client && rejects_write(&body, &reply) =>
             {
                 Ok(WireReply::Dismissed)
@@ -148,7 +148,7 @@ impl Transport for SimTransport {
                 None => socket.send_datagram(peer, ask, deadline).await?,
             };
             match reply {
-                WireReply::Answered(body) => Ok(body),
+                WireReply::Responded(body) => Ok(body),
                 WireReply::Refused(reason) => Err(NetError::Refused { peer, reason }),
                 WireReply::Dismissed => {
                     let source = Arc::new(io::Error::other("the connection was closed"));
@@ -191,7 +191,7 @@ async fn pass(delay: Duration) {
     }
 }
 
-async fn answer(
+async fn respond(
     handler: Arc<dyn Handler>,
     local: PeerAddr,
     trace: Trace,
@@ -210,7 +210,7 @@ async fn answer(
         return WireReply::Dismissed;
     };
     trace.message(&local, &ask.from, purpose, &body);
-    WireReply::Answered(body)
+    WireReply::Responded(body)
 }
 
 /// Returns true if `request` holds writes and `reply` rejects any of them for a temporary reason.

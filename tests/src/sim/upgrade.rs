@@ -39,7 +39,7 @@ pub async fn upgrade(cluster: &SimCluster, machines: u8, client: &Client, trace:
     let gives_up = || {
         let replicas = cluster.replicas(1).into_iter().filter_map(|replica| replica.failed);
         let mut reported = replicas.chain(cluster.halted().remove(&1));
-        reported.any(|why| why.contains("install a newer version of Aspen"))
+        reported.any(|reason| reason.contains("install a newer version of Aspen"))
     };
     until("the older binary exits", gives_up).await;
     replace(cluster, 1, true, trace).await;

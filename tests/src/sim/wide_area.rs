@@ -86,9 +86,9 @@ pub async fn step<T>(
     name: &str,
     work: impl Future<Output = Result<T, Error>>,
 ) -> T {
-    let begun = Instant::now();
+    let started = Instant::now();
     let done = timeout(STEP_WAIT, work).await;
-    site.trace.event(format_args!("STEP {name}: {:.1?}", begun.elapsed()));
+    site.trace.event(format_args!("STEP {name}: {:.1?}", started.elapsed()));
     let done = done.unwrap_or_else(|_| panic!("progress: {name} takes over {STEP_WAIT:?}"));
     done.unwrap_or_else(|error| panic!("progress: {name} fails without a fault: {error}"))
 }

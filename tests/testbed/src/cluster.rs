@@ -197,7 +197,8 @@ impl Cluster {
 
     /// Writes `count` values of `bytes` bytes each.
     pub fn import(&self, count: usize, bytes: usize) -> io::Result<()> {
-        let (file, value) = (self.path("import.json"), "v".repeat(bytes));
+        let file = self.path("import.json");
+        let value = "v".repeat(bytes);
         let line = |key| format!("{{\"key\":\"import/{key}\",\"value\":\"{value}\"}}\n");
         std::fs::write(&file, (0..count).map(line).collect::<String>())?;
         self.run(&["data", "import", &file.to_string_lossy()]).map(drop)

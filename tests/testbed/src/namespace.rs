@@ -37,7 +37,8 @@ impl Namespace {
     }
 
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let (mut command, file) = (Command::new(program), self.0.clone());
+        let mut command = Command::new(program);
+        let file = self.0.clone();
         // SAFETY: the closure makes one system call and does not allocate.
         unsafe { command.pre_exec(move || system::enter(&file)) };
         command

@@ -58,7 +58,8 @@ impl Network {
             let needs = "network emulation needs Linux, root, iproute2 and nftables (`make setup`)";
             io::Error::new(io::ErrorKind::Unsupported, format!("{needs}: {error}"))
         })?;
-        let (mut hosts, mut devices) = (vec![], vec![]);
+        let mut hosts = vec![];
+        let mut devices = vec![];
         for (host, uplink) in uplinks.iter().enumerate() {
             let edge = Namespace::new()?;
             devices.push(edge.open_tun()?);

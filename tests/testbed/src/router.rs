@@ -125,7 +125,8 @@ impl State {
                 self.route(from, &buffer[..length]);
             }
         }
-        let (now, mut idle) = (Instant::now(), IDLE_POLL);
+        let now = Instant::now();
+        let mut idle = IDLE_POLL;
         for (link, mut device) in self.links.iter_mut().flat_map(|it| it.iter_mut().zip(devices)) {
             while let Some((_, packet)) = link.in_flight.pop_front_if(|(due, _)| *due <= now) {
                 // A failed write is a lost packet.
@@ -153,7 +154,8 @@ impl State {
 
 impl Link {
     fn send(&mut self, packet: &[u8]) {
-        let (now, bytes) = (Instant::now(), packet.len() as u64);
+        let now = Instant::now();
+        let bytes = packet.len() as u64;
         self.bytes_sent += bytes;
         let happens = |percent| rand::random_ratio(percent, 100);
         let is_dropped = self.is_cut || happens(self.faults.lost);

@@ -95,11 +95,11 @@ async fn cluster_removed_principal_is_rejected_by_every_node() {
     let waits = tokio::spawn(async move { watch.recv().await.map(|_| ()) });
     // An offline node learns of the change when it restarts.
     cluster.stop_node(2).await;
-    let begun = Instant::now();
-    let silent =
+    let started = Instant::now();
+    let unresponsive =
         admin.admin().change_access(AccessChange::RemovePrincipal { principal: name("app") }).await;
-    assert_eq!(silent.unwrap(), [NodeId::new(3)]);
-    assert!(begun.elapsed() >= Duration::from_secs(11), "the grace period of a partitioned node");
+    assert_eq!(unresponsive.unwrap(), [NodeId::new(3)]);
+    assert!(started.elapsed() >= Duration::from_secs(11), "the grace period of a partitioned node");
     let ended = tokio::time::timeout(Duration::from_secs(20), waits).await.expect("the watch ends");
     assert!(ended.unwrap().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied));
     cluster.start_node(2).await;

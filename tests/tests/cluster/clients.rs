@@ -207,7 +207,7 @@ async fn ask(server: &Server, socket: Option<&IrohTransport>, request: &Request)
     let (node, mut tries) = (server.address(), 0);
     loop {
         let body = to_node(request);
-        let answer = match socket {
+        let response = match socket {
             Some(socket) => socket.request(&node, Purpose::Client, body, PATIENCE).await.unwrap(),
             None => {
                 let handler = NodeHandler(server.node().clone());
@@ -215,9 +215,9 @@ async fn ask(server: &Server, socket: Option<&IrohTransport>, request: &Request)
             }
         };
         tries += 1;
-        match from_node(&answer) {
+        match from_node(&response) {
             Response::Error(ErrorReply::Unavailable { .. } | ErrorReply::NotLeader { .. }) => {
-                assert!(tries < TRIES_MAX, "{request:?}: {:?}", from_node(&answer));
+                assert!(tries < TRIES_MAX, "{request:?}: {:?}", from_node(&response));
                 pause().await;
             }
             response => return response,

@@ -141,9 +141,9 @@ async fn cluster_idle_consumer_advances_its_cursor_despite_cancelled_waits() {
     worker.recv().await.unwrap();
     worker.commit(client.transaction()).await.unwrap();
     let cursor = async || client.get("{consumer/orders}cursor").await.unwrap().unwrap().version;
-    let (before, begun) = (cursor().await, std::time::Instant::now());
+    let (before, started) = (cursor().await, std::time::Instant::now());
     while cursor().await == before {
-        assert!(begun.elapsed() < Duration::from_secs(60), "the cursor is unchanged");
+        assert!(started.elapsed() < Duration::from_secs(60), "the cursor is unchanged");
         assert!(tokio::time::timeout(Duration::from_secs(1), worker.recv()).await.is_err());
     }
     cluster.stop().await;

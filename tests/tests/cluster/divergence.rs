@@ -154,8 +154,10 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     for consistency in
         [Consistency::Linearizable, Consistency::Stale { max_age_ms: PATIENCE.as_millis() as u64 }]
     {
-        let answer = ask(&cluster, 0, consistency).await;
-        let Response::Error(ErrorReply::Failed { reason }) = answer else { panic!("{answer:?}") };
+        let response = ask(&cluster, 0, consistency).await;
+        let Response::Error(ErrorReply::Failed { reason }) = response else {
+            panic!("{response:?}")
+        };
         assert_eq!(reason, failed);
     }
 
@@ -169,9 +171,9 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     client.put("odd", "3").await.unwrap();
     fill(&client, 40).await;
     cluster.equal_digests().await;
-    let answer =
+    let response =
         ask(&cluster, 0, Consistency::Stale { max_age_ms: PATIENCE.as_millis() as u64 }).await;
-    let Response::Records { records, .. } = answer else { panic!("{answer:?}") };
+    let Response::Records { records, .. } = response else { panic!("{response:?}") };
     assert_eq!(records[0].as_ref().unwrap().version.get(), 3);
     assert!(file(&cluster, 0, |name| name == "diverged").is_none(), "the mark is gone");
     client.close().await;

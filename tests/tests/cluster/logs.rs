@@ -107,12 +107,12 @@ async fn cluster_logs_record_each_call_once_despite_failover() {
     assert!(across.iter().all(|note| (note.component, note.caller) == first));
 
     let statistics = client.functions().statistics().await.unwrap();
-    let [fail, say, silent] = &statistics[..] else { panic!("{statistics:?}") };
+    let [fail, say, unresponsive] = &statistics[..] else { panic!("{statistics:?}") };
     assert_eq!((fail.function.as_str(), fail.calls()), ("fail", 3));
     assert_eq!(fail.faulted, [(GuestFault::Unreachable, 3)]);
     assert_eq!((say.function.as_str(), say.returned, say.calls()), ("say", 5, 5));
-    assert_eq!((silent.function.as_str(), silent.returned), ("silent", 2));
-    assert!(say.fuel.quantile(500) > silent.fuel.quantile(500), "{statistics:?}");
+    assert_eq!((unresponsive.function.as_str(), unresponsive.returned), ("silent", 2));
+    assert!(say.fuel.quantile(500) > unresponsive.fuel.quantile(500), "{statistics:?}");
     assert_eq!(say.micros.total(), 5);
 
     cluster.start_node(leader).await;

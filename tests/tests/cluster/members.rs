@@ -157,13 +157,13 @@ async fn cluster_lagging_follower_catches_up_by_snapshot() {
     cluster.start_node(away).await;
     // Capture the first status that shows the new state, while the snapshot installation is still
     // in progress.
-    let (returned, begun) = (cluster.servers[away].as_ref().unwrap(), std::time::Instant::now());
+    let (returned, started) = (cluster.servers[away].as_ref().unwrap(), std::time::Instant::now());
     let installed = loop {
         let seen = status(returned);
         if seen.applied.get() >= 300 {
             break seen;
         }
-        assert!(begun.elapsed().as_secs() < 60, "it does not catch up: {seen:?}");
+        assert!(started.elapsed().as_secs() < 60, "it does not catch up: {seen:?}");
         tokio::task::yield_now().await;
     };
     cluster.equal_digests().await;

@@ -41,9 +41,9 @@ async fn cluster_alias_rollback_and_removal_survive_a_restart() {
         cluster.start_node(node).await;
     }
     let history = client.functions().history("bank").await.unwrap().history;
-    let components: Vec<_> = history.iter().map(|pointed| pointed.component).collect();
+    let components: Vec<_> = history.iter().map(|target| target.component).collect();
     assert_eq!(components, [first, second, first]);
-    assert!(history.is_sorted_by_key(|pointed| pointed.time));
+    assert!(history.is_sorted_by_key(|target| target.time));
     for name in ["bank", "old-bank", &pinned(first), &pinned(second)] {
         touch(&client, name).await.unwrap();
     }
@@ -113,7 +113,7 @@ async fn cluster_canary_gets_its_share_of_tags_and_the_same_ones_after_a_restart
     assert!(places(&client).await.iter().all(|is_second| *is_second));
     client.functions().set_alias("it", second).await.unwrap();
     let alias = client.functions().history("it").await.unwrap();
-    assert_eq!((alias.now().component, alias.canary), (second, None));
+    assert_eq!((alias.current().component, alias.canary), (second, None));
     client.close().await;
     cluster.stop().await;
 }

@@ -123,7 +123,7 @@ async fn run(client: &Client, path: Path, case: &str, prefix: &str) -> Result<St
 }
 
 async fn run_by_timer(client: &Client, args: &[Val]) -> Result<String, String> {
-    let (begun, every) = (Instant::now(), Some(Duration::from_secs(3600)));
+    let (started, every) = (Instant::now(), Some(Duration::from_secs(3600)));
     client.timers().set("probe", HOME, "run", args, FirstRun::After(0), every).await.unwrap();
     let ended = loop {
         if let Some(last) =
@@ -131,7 +131,7 @@ async fn run_by_timer(client: &Client, args: &[Val]) -> Result<String, String> {
         {
             break last.ended.unwrap();
         }
-        assert!(begun.elapsed().as_secs() < 60, "the timer does not run");
+        assert!(started.elapsed().as_secs() < 60, "the timer does not run");
         pause().await;
     };
     client.timers().cancel("probe", HOME).await.unwrap();

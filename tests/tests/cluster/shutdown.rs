@@ -33,9 +33,9 @@ fn keys() -> Vec<String> {
 async fn write(client: Client, key: String, is_over: Arc<AtomicBool>) -> Duration {
     let mut longest = Duration::ZERO;
     while !is_over.load(Ordering::Relaxed) {
-        let begun = Instant::now();
+        let started = Instant::now();
         client.put(&key, "v").await.unwrap();
-        longest = longest.max(begun.elapsed());
+        longest = longest.max(started.elapsed());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     longest
@@ -62,9 +62,9 @@ async fn cluster_graceful_shutdown_stalls_no_client() {
         cluster.stop_node(node).await;
         let mut idle_longest = Duration::ZERO;
         for key in keys() {
-            let begun = Instant::now();
+            let started = Instant::now();
             idle.put(&key, "v").await.unwrap();
-            idle_longest = idle_longest.max(begun.elapsed());
+            idle_longest = idle_longest.max(started.elapsed());
         }
         is_over.store(true, Ordering::Relaxed);
         let busy_longest = writers.join_all().await.into_iter().max().unwrap();
@@ -92,9 +92,9 @@ async fn cluster_idle_shards_have_a_leader_after_a_rolling_restart() {
         cluster.start_node(node).await;
     }
     for key in keys() {
-        let begun = Instant::now();
+        let started = Instant::now();
         client.put(&key, "v").await.unwrap();
-        assert!(begun.elapsed() < STALL_MAX, "{key}: {:?}", begun.elapsed());
+        assert!(started.elapsed() < STALL_MAX, "{key}: {:?}", started.elapsed());
     }
     client.close().await;
     cluster.stop().await;

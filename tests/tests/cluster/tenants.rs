@@ -100,9 +100,9 @@ async fn start(nodes: u16, shards: u16) -> (Cluster, Client) {
 }
 
 pub async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let begun = Instant::now();
+    let started = Instant::now();
     while !holds().await {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
+        assert!(started.elapsed() < PATIENCE, "{what}");
         pause().await;
     }
 }
@@ -212,10 +212,10 @@ async fn cluster_invitation_for_a_node_key_needs_that_key() {
         thief.client.admin().join_node(&address, &thief.secret, thief.secret.public()).await;
     assert!(refused.unwrap_err().to_string().contains("not signed with the node's key"));
     let proof = Some(JoinProof { operator: key_of(&thief.secret), signature: Bytes::new() });
-    let answer = thief
+    let response = thief
         .ask(&Request::Join { address: address.to_string(), version: 1, proof, unreached: vec![] })
         .await;
-    assert!(matches!(answer, Response::Error(ErrorReply::Invalid { .. })), "{answer:?}");
+    assert!(matches!(response, Response::Error(ErrorReply::Invalid { .. })), "{response:?}");
     assert!(admin.admin().cluster().await.unwrap().placement.nodes.keys().eq([&NodeId::new(1)]));
     cluster.stop().await;
 }
@@ -247,9 +247,9 @@ async fn cluster_timer_follows_the_permissions_and_the_budget_of_its_author() {
     }
     admin.admin().change_access(set("eve", None, None, Some(2))).await.unwrap();
     let runs = async || all().await.iter().map(|it| it.runs).sum::<u64>();
-    let (begun, before) = (Instant::now(), runs().await);
+    let (started, before) = (Instant::now(), runs().await);
     until("they run", async || runs().await >= before + 6).await;
-    assert!(begun.elapsed() > Duration::from_millis(1_500), "two runs per second at most");
+    assert!(started.elapsed() > Duration::from_millis(1_500), "two runs per second at most");
 
     admin
         .admin()
@@ -273,9 +273,9 @@ async fn cluster_client_is_throttled_to_its_budget() {
         admin.admin().change_access(set("ada", None, None, Some(0))).await.unwrap_err().to_string();
     assert!(zero.contains("at least 1 unit"), "{zero}");
     admin.admin().change_access(set("ada", None, None, Some(100))).await.unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     let puts = join_all((0..300).map(|number| ada.client.put(format!("{number}"), ""))).await;
-    assert!(puts.iter().all(Result::is_ok) && begun.elapsed() > Duration::from_millis(2_500));
+    assert!(puts.iter().all(Result::is_ok) && started.elapsed() > Duration::from_millis(2_500));
     cluster.stop().await;
 }
 
@@ -289,11 +289,11 @@ async fn cluster_oversized_transaction_is_charged_but_not_logged() {
     let request = Some(RequestId { session: SessionId::new(2), sequence: 9, acknowledged: 0 });
     let last = || cluster.servers[0].as_ref().unwrap().node().shard_status(SHARD).unwrap().digest;
     let before = last();
-    let answer = eve
+    let response = eve
         .ask(&Request::Write { shard: SHARD, request, command: Command::Transact(transact) })
         .await;
     let refusal = Refusal::TooManyReadsAndWrites { reads: 0, writes: 20_000 };
-    assert_eq!((answer, last()), (Response::Outcome(encode(&Outcome::Refused(refusal))), before));
+    assert_eq!((response, last()), (Response::Outcome(encode(&Outcome::Refused(refusal))), before));
     let usage = admin.admin().usage().await.remove(0).1.unwrap();
     assert!(usage.iter().any(|it| it.key == key_of(&eve.secret) && it.units > 1_250), "{usage:?}");
     cluster.stop().await;
@@ -314,8 +314,9 @@ async fn cluster_tenants_leave_views_for_backups_and_administrators() {
     }
     let backup = tenant(&cluster, &admin, "backup", &["backup"]).await;
     let race = async |tenant: &Tenant, requests| {
-        let answers = join_all(opens.iter().cycle().take(requests).map(|it| tenant.ask(it))).await;
-        answers.iter().filter(|answer| matches!(answer, Response::View(_))).count()
+        let responses =
+            join_all(opens.iter().cycle().take(requests).map(|it| tenant.ask(it))).await;
+        responses.iter().filter(|response| matches!(response, Response::View(_))).count()
     };
     // Idle views expire after 10 s, so all tenants send requests concurrently.
     let opened = join_all(tenants.iter().map(|tenant| race(tenant, 250))).await;
@@ -415,19 +416,19 @@ async fn cluster_no_request_panics_a_node() {
                     body[at] = choices.below(256) as u8;
                 }
                 let wait = Duration::from_millis(200);
-                let answer =
+                let response =
                     tenant.socket.request(&tenant.node, Purpose::Client, body.into(), wait);
-                let answer = match answer.await {
+                let bytes = match response.await {
                     Err(NetError::Deadline { .. }) => continue,
-                    answer => answer.unwrap_or_else(|error| panic!("{request:?}: {error}")),
+                    response => response.unwrap_or_else(|error| panic!("{request:?}: {error}")),
                 };
                 let response: Timed<Response> =
-                    decode(&answer).unwrap_or_else(|error| panic!("{request:?}: {error}"));
+                    decode(&bytes).unwrap_or_else(|error| panic!("{request:?}: {error}"));
                 let has_failed =
                     matches!(response.message, Response::Error(ErrorReply::Failed { .. }));
                 assert!(!has_failed, "{request:?}: {response:?}");
                 if is_narrow && !is_changed {
-                    check_response(&request.message, &answer);
+                    check_response(&request.message, &bytes);
                 }
                 source.observe(&request.message, &response);
             }

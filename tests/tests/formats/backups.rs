@@ -4,6 +4,8 @@
 //! changes. The full backup is streamed afterward, so all three restore `backup.txt`. The key in
 //! `backup-key.txt` protects nothing but this test data.
 
+#![expect(deprecated, reason = "only X25519 keys work with every age release")]
+
 use std::cell::Cell;
 use std::fs::{self, File};
 use std::path::Path;

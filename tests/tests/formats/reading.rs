@@ -123,8 +123,8 @@ async fn names(store: &Store) -> String {
     for component in client.functions().list().await.unwrap() {
         let name = component.name.as_str();
         let history = client.functions().history(name).await.unwrap().history;
-        for pointed in history {
-            writeln!(text, "{name} -> {} at {}", pointed.component, pointed.time).unwrap();
+        for target in history {
+            writeln!(text, "{name} -> {} at {}", target.component, target.time).unwrap();
         }
         if let Some((canary, percent)) = component.canary {
             writeln!(text, "{name} -> {canary} for {percent} %").unwrap();

@@ -43,7 +43,7 @@ pub fn responses() -> Vec<Response> {
             before: CatalogItem::Retention(Default::default()),
         }]),
         Response::Access { epoch: 300, list: Box::new(AccessList::bootstrap([key])) },
-        Response::AccessChanged { epoch: 300, silent: vec![NodeId::new(1)] },
+        Response::AccessChanged { epoch: 300, unresponsive: vec![NodeId::new(1)] },
         Response::Usage(vec![usage]),
         Response::Holdings(vec![Default::default()]),
         Response::Joined { epoch: 300, node: NodeId::new(1), clients: vec![key] },
@@ -52,7 +52,7 @@ pub fn responses() -> Vec<Response> {
     ]
 }
 
-pub fn pointed() -> AliasTarget {
+pub fn target() -> AliasTarget {
     AliasTarget {
         component: ComponentHash::new([7; 32]),
         time: Timestamp::new(300),

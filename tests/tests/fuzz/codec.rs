@@ -105,7 +105,7 @@ fn commands() -> Vec<Command> {
     let args = encode_vals(&vals()).unwrap();
     let call = Call { reads: reads(), ..Call::new(key("c"), component, "f".into(), args) };
     let upload = Upload { name: Name::new("n").unwrap(), bytes: Bytes::from_static(b"wasm") };
-    let txn = TxnId { begun: Timestamp::new(300), coordinator: SHARD, nonce: 9 };
+    let txn = TxnId { started: Timestamp::new(300), coordinator: SHARD, nonce: 9 };
     let (prepare_ids, time) = (vec![(SHARD, 4)], Timestamp::new(300));
     let decision = Decision::Commit { branch: Branch::Then, prepare_ids, time };
     let later = Call { reads: vec![], ..call.clone() };
@@ -120,9 +120,9 @@ fn commands() -> Vec<Command> {
         Command::Decide(Decide {
             txn,
             decision: decision.clone(),
-            answer: CommitReply::Results(vec![]),
+            response: CommitReply::Results(vec![]),
         }),
-        Command::Decide(Decide { txn, decision, answer: ran_cross_shard() }),
+        Command::Decide(Decide { txn, decision, response: ran_cross_shard() }),
         Command::Finish(Finish { txn, prepare_id: Some(4), branch: None, time: None }),
         Command::Conclude(Box::new(Outcome::Refused(Refusal::AttemptOver))),
         Command::Forget(vec![txn, txn]),
@@ -181,7 +181,7 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::Conflict { revision, conflicts: vec![conflict.clone(), conflict] },
         Outcome::Returned { revision, values, fuel, writes: 2 },
         Outcome::Uploaded { component: ComponentHash::new([7; 32]) },
-        Outcome::Pointed,
+        Outcome::AliasSet,
         Outcome::PartStored { bytes: 300 },
         Outcome::NameRemoved { existed: true, components: 300 },
         Outcome::Ticked,
@@ -351,8 +351,8 @@ fn responses_about_functions() -> Vec<Response> {
             }),
         }),
         Response::History(Alias {
-            history: vec![access::pointed()],
-            canary: Some(Canary { pointed: access::pointed(), percent: 5 }),
+            history: vec![access::target()],
+            canary: Some(Canary { target: access::target(), percent: 5 }),
         }),
         Response::CallLogs(vec![CallRecord {
             shard: SHARD,

@@ -279,11 +279,12 @@ pub async fn run(client: &Client, options: &Auth) -> Result<(), Failure> {
     let report = |result| if json { print_json(&result) } else { Ok(()) };
     let change = async |wanted: AccessChange| {
         let text = wanted.to_string();
-        report(json!({ "change": text, "silent": change(client, wanted).await? }))
+        report(json!({ "change": text, "unresponsive": change(client, wanted).await? }))
     };
     match command {
         Action::Role { role, permissions } => {
-            let (role, permissions) = (role.clone(), permissions.clone());
+            let role = role.clone();
+            let permissions = permissions.clone();
             change(AccessChange::SetRole { role, permissions }).await
         }
         Action::RemoveRole { role } => {
@@ -297,7 +298,8 @@ pub async fn run(client: &Client, options: &Auth) -> Result<(), Failure> {
             add(client, principal, secret, ticket.as_deref(), json).await
         }
         Action::Invite { principal, expires, node_key, ticket } => {
-            let (role, secret) = (joining_role(client, *node_key).await?, Secret::generate());
+            let role = joining_role(client, *node_key).await?;
+            let secret = Secret::generate();
             let limits = Limits { expires: Some(Limit(Some(*expires))), budget: None };
             let principal = set_principal(principal, &[role], &limits, Some(secret.public()));
             add(client, principal, Some(secret), ticket.as_deref(), json).await
@@ -320,7 +322,8 @@ pub async fn run(client: &Client, options: &Auth) -> Result<(), Failure> {
                 let list = full_list(client).await?;
                 ensure_exists("key scope for", names, list.key_scopes.contains_key(names))?;
             }
-            let (names, keys) = (names.clone(), keys.clone());
+            let names = names.clone();
+            let keys = keys.clone();
             change(AccessChange::SetKeyScope { names, keys }).await
         }
         Action::Budget { prefix, units } => {
@@ -348,9 +351,9 @@ async fn rotate(client: &Client, options: &Rotate, as_json: bool) -> Result<(), 
     if *finish {
         let present = full_list(client).await?.principals.remove(principal).map(|it| it.key);
         ensure_exists("principal", principal, present.is_some())?;
-        let silent = change(client, rotation(present.unwrap_or(Caller::LOCAL), 0)).await?;
+        let unresponsive = change(client, rotation(present.unwrap_or(Caller::LOCAL), 0)).await?;
         let text = format!("key rotation for {principal} is complete");
-        return emit(as_json, &text, &json!({ "change": text, "silent": silent }));
+        return emit(as_json, &text, &json!({ "change": text, "unresponsive": unresponsive }));
     }
     let secret = Secret::generate();
     let public = Caller::new(*key.unwrap_or_else(|| secret.public()).as_bytes());
@@ -402,14 +405,14 @@ fn set_principal(
 
 /// Changes the access list and reports the nodes that have not applied it.
 async fn change(client: &Client, change: AccessChange) -> Result<Vec<NodeId>, Failure> {
-    let silent: Vec<NodeId> = client.admin().change_access(change).await?;
-    for node in &silent {
+    let unresponsive: Vec<NodeId> = client.admin().change_access(change).await?;
+    for node in &unresponsive {
         eprintln!(
             "aspen: warning: {node} is unreachable; it will not serve clients until it has \
              applied the change"
         );
     }
-    Ok(silent)
+    Ok(unresponsive)
 }
 
 /// Creates a principal and prints its ticket or writes it to a file.

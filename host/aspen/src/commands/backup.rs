@@ -1,5 +1,7 @@
 //! `aspen backup`: backs up a cluster to a directory or stream, and checks backups.
 
+#![expect(deprecated, reason = "only X25519 keys work with every age release")]
+
 use std::fs::File;
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -158,7 +160,8 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
     if directory == Path::new("-") {
         return stream(client, options).await;
     }
-    let (bar, files) = (Bar::new("copied"), options.copying.encryption.files(directory));
+    let bar = Bar::new("copied");
+    let files = options.copying.encryption.files(directory);
     let made = backup::create(client, &files, options.copying.rate, |size| bar.add(size));
     let manifest = interruptible(made, "interrupted: run the same command to resume").await??;
     bar.saved(options.json, &manifest, &manifest.functions.differences)
@@ -172,10 +175,8 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
         return Err(Failure::usage(message));
     }
     let spool = tempfile::tempdir().map_err(|error| Failure::at(&std::env::temp_dir(), error))?;
-    let (bar, files) = (
-        Bar::new("copied"),
-        options.copying.encryption.files(spool.path()).streamed(std::io::stdout()),
-    );
+    let bar = Bar::new("copied");
+    let files = options.copying.encryption.files(spool.path()).streamed(std::io::stdout());
     let made = backup::create(client, &files, options.copying.rate, |size| bar.add(size));
     let manifest =
         interruptible(made, INTERRUPTED).await.inspect_err(|_| remove_spool(spool.path()))??;
@@ -199,7 +200,10 @@ pub async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
     keep_files_private();
     let Follow { directory, every, full_every, keep, metrics_file, copying, json } = options;
     metrics_file.as_deref().map(check_metrics_file).transpose()?;
-    let (every, base_interval, keep, rate) = (*every, *full_every, *keep, copying.rate);
+    let every = *every;
+    let base_interval = *full_every;
+    let keep = *keep;
+    let rate = copying.rate;
     let follow = FollowOptions { every, base_interval, keep, rate };
     let bar = Bar::new("copied");
     let emit = |followed: FollowEvent<'_>| match followed {
@@ -245,7 +249,8 @@ pub fn check(options: &Check) -> Result<(), Failure> {
 
 /// Generates a backup encryption key.
 pub fn new_key(options: &NewKey) -> Result<(), Failure> {
-    let (path, key) = (&options.file, Identity::generate());
+    let path = &options.file;
+    let key = Identity::generate();
     let text = format!("# public key: {}\n{}\n", key.to_public(), key.to_string().expose_secret());
     keep_files_private();
     let written = File::create_new(path).and_then(|mut file| {
@@ -260,7 +265,8 @@ pub fn new_key(options: &NewKey) -> Result<(), Failure> {
 impl Encryption {
     /// Returns a handle to the backup directory that encrypts files for the configured recipients.
     pub fn files(&self, directory: &Path) -> Files {
-        let (recipients, identities) = (self.recipient.clone(), vec![]);
+        let recipients = self.recipient.clone();
+        let identities = vec![];
         Files::new(directory, Keys { recipients, identities })
     }
 }

@@ -43,7 +43,8 @@ impl Bar {
 
     /// Prints the summary of a new backup.
     pub fn saved(&self, json: bool, backup: &Manifest, warnings: &[String]) -> Result<(), Failure> {
-        let (time, hash) = (Timestamp::new(backup.time), RecordsHash::of_manifest(backup));
+        let time = Timestamp::new(backup.time);
+        let hash = RecordsHash::of_manifest(backup);
         self.end("saved", json, backup.totals(), hash, &[(time, time)], warnings)
     }
 
@@ -60,7 +61,8 @@ impl Bar {
         self.bar.finish_and_clear();
         differences.iter().for_each(|line| eprintln!("aspen: warning: {line}"));
         let seconds = self.started.elapsed().as_secs_f64();
-        let (size, moments) = (size(bytes), format_ranges(ranges));
+        let size = size(bytes);
+        let moments = format_ranges(ranges);
         let short = hash.map(|hash| format!(", records hash {hash:.16}")).unwrap_or_default();
         let text =
             format!("{what}: {keys} keys, {size}{short}, as of {moments}, in {seconds:.1} s");

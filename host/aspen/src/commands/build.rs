@@ -49,7 +49,8 @@ pub struct Build {
 
 /// Creates a function project.
 pub fn new(options: &New) -> Result<(), Failure> {
-    let (name, language) = (&options.name, options.lang);
+    let name = &options.name;
+    let language = options.lang;
     let component = scaffold::create(name, language)?;
     let upload = format!("aspen upload {} --name {name}", component.display());
     let next = format!("aspen test {name}\n  aspen build {name}\n  {upload}");

@@ -195,7 +195,8 @@ fn query_text(reply: &QueryReply, json: bool) -> Option<String> {
     if !json {
         return value;
     }
-    let (revision, fuel) = (reply.revision.get(), reply.fuel.get());
+    let revision = reply.revision.get();
+    let fuel = reply.fuel.get();
     Some(json!({ "value": value, "revision": revision, "fuel": fuel }).to_string())
 }
 

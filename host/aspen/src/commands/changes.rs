@@ -38,7 +38,7 @@ pub struct Watch {
     /// Where to start: `start` (the oldest retained change), 10m (ago), 2030-01-31T08:00:00Z, r42
     /// (after revision 42; single shard only), or a resume token, which includes its prefix
     /// [default: now].
-    #[arg(long, value_name = "POSITION", value_parser = place)]
+    #[arg(long, value_name = "POSITION", value_parser = start_position)]
     pub from: Option<WatchFrom>,
     /// Also print the previous value of each changed key.
     #[arg(long, visible_alias = "prev")]
@@ -99,7 +99,7 @@ pub struct Retain {
     pub json: bool,
 }
 
-fn place(text: &str) -> Result<WatchFrom, String> {
+fn start_position(text: &str) -> Result<WatchFrom, String> {
     if text == "start" {
         return Ok(WatchFrom::Start);
     }

@@ -18,7 +18,7 @@ use aspen_protocol::NodeMetrics;
 use serde_json::json;
 
 use crate::commands::backup::secret_keys;
-use crate::commands::connect::answers;
+use crate::commands::connect::responses;
 use crate::commands::doctor::Doctor;
 use crate::commands::status::{observe, old_profiles};
 use crate::commands::timing;
@@ -47,8 +47,9 @@ const CONNECT_WAIT: std::time::Duration = std::time::Duration::from_secs(3);
 /// Queries every node and prints problems, then advice.
 pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     let observation = observe(client).await?;
-    let (diagnosis, info) = (observation.diagnosis(), &observation.info);
-    let metrics = answers(client.admin().metrics().await)?;
+    let diagnosis = observation.diagnosis();
+    let info = &observation.info;
+    let metrics = responses(client.admin().metrics().await)?;
     let metrics: Vec<&NodeMetrics> =
         metrics.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
     let mut problems = diagnosis.problems();

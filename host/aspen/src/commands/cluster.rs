@@ -23,7 +23,7 @@ use crate::print::{Table, emit, print_json, print_line, size, spaced};
 
 const BOOTSTRAP_TICKET: &str = "\
     the bootstrap node's directory contains the cluster's first ticket, which remains valid; \
-     if that disk may be compromised, revoke the ticket with `aspen auth rotate founder`";
+     if that disk may be compromised, revoke the ticket with `aspen auth rotate root`";
 
 const NODE_TIMERS: &str = "\
     timers created with this node's ticket will fail: check `aspen function timer list` \
@@ -201,7 +201,8 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             members(client, *json).await
         }
         Cluster::Move { shard, to, from, no_wait, json } => {
-            let (shard, to) = (ShardId::new(*shard), NodeId::new(*to));
+            let shard = ShardId::new(*shard);
+            let to = NodeId::new(*to);
             client.admin().move_replica(shard, from.map(NodeId::new), to).await?;
             let is_done = |info: &ClusterInfo| {
                 info.placement.replicas(shard).is_none_or(Replicas::is_settled)
@@ -217,8 +218,8 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
 /// Names the nodes that a rebalance skips.
 async fn warn_of_unreachable(client: &Client) -> Result<(), Failure> {
     let placement = client.admin().cluster().await?.placement;
-    let answers = client.admin().status().await.into_iter();
-    let up: Vec<NodeId> = answers.filter_map(|(_, status)| Some(status.ok()?.node)).collect();
+    let responses = client.admin().status().await.into_iter();
+    let up: Vec<NodeId> = responses.filter_map(|(_, status)| Some(status.ok()?.node)).collect();
     for (id, _) in placement.nodes.iter().filter(|(id, node)| !node.leaves && !up.contains(id)) {
         eprintln!("aspen: warning: skipping {id}, which is unreachable: start it and rebalance");
     }
@@ -244,8 +245,9 @@ async fn replicas(
         wait(client, no_wait, |info| info.placement.is_settled()).await?;
     }
     let placement = client.admin().wait_for_placement(|_| true).await?.placement;
-    let (factor, nodes, settled) =
-        (placement.factor, placement.staying().count(), placement.is_settled());
+    let factor = placement.factor;
+    let nodes = placement.staying().count();
+    let settled = placement.is_settled();
     let mut text = format!("replicas per shard: {factor}");
     if nodes < usize::from(factor) {
         text += &format!(", limited to {nodes} until more nodes join");

@@ -139,7 +139,8 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
         return print_plan(client, &manifest, *json).await;
     }
     signature.send(client, name, manifest.component).await?;
-    let (progress, functions) = (SchemaProgress::new(*json), client.functions());
+    let progress = SchemaProgress::new(*json);
+    let functions = client.functions();
     let sent = |UploadProgress { sent, total, .. }| {
         progress.show(format!("{} of {} uploaded", size(sent), size(total)));
     };
@@ -194,8 +195,8 @@ pub async fn list(client: &Client, options: &Functions) -> Result<(), Failure> {
 pub async fn history(client: &Client, options: &History) -> Result<(), Failure> {
     let alias = names::history(client, &options.name).await?;
     let history = &alias.history;
-    for (at, pointed) in history.iter().enumerate().rev() {
-        let AliasTarget { component, time, caller, .. } = pointed;
+    for (at, target) in history.iter().enumerate().rev() {
+        let AliasTarget { component, time, caller, .. } = target;
         let is_now = at + 1 == history.len();
         if options.json {
             print_json(&json!({
@@ -218,8 +219,8 @@ pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
     let manifest = client.functions().describe(&sha256(hash)).await?;
     compatibility.check(client, name, &manifest, None).await?;
     signature.send(client, name, manifest.component).await?;
-    let (source, progress) =
-        (names::component(client, component).await?, SchemaProgress::new(*json));
+    let source = names::component(client, component).await?;
+    let progress = SchemaProgress::new(*json);
     let deployed = progress.run(REPEAT, async |show| {
         let functions = client.functions().observed(show);
         match source.name() {
@@ -236,8 +237,9 @@ pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
 pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure> {
     let Rollback { name, to, json } = options;
     let alias = names::history(client, name).await?;
-    let (history, now) = (&alias.history, alias.now().component);
-    let mut before = history.iter().rev().map(|pointed| pointed.component);
+    let history = &alias.history;
+    let now = alias.current().component;
+    let mut before = history.iter().rev().map(|target| target.component);
     let wanted = to.as_deref().map(|to| to.strip_prefix("sha256:").unwrap_or(to));
     let found = match wanted {
         None => before.find(|component| *component != now),
@@ -254,12 +256,14 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
     };
     // Repeating a rollback without --to could undo it.
     let remedy = format!("resume with `aspen function rollback {name} --to {}`", short(component));
-    let (progress, functions) = (SchemaProgress::new(*json), client.functions());
+    let progress = SchemaProgress::new(*json);
+    let functions = client.functions();
     progress
         .run(&remedy, async |show| functions.observed(show).set_alias(name, component).await)
         .await?;
     let text = format!("{name} is now {} (was {})", sha256(component), sha256(now));
-    let (component, before) = (component.to_string(), now.to_string());
+    let component = component.to_string();
+    let before = now.to_string();
     progress.emit(&text, json!({ "name": name, "component": component, "before": before }))
 }
 
@@ -270,7 +274,7 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
     if let Some((to, percent)) = to.as_ref().zip(*percent) {
         let source = names::component(client, to).await?;
         let to = names::hash_of(client, to).await?;
-        if names::history(client, name).await?.now().component == to {
+        if names::history(client, name).await?.current().component == to {
             return Err(Failure::other(format!("{name} already points to {}", sha256(to))));
         }
         let manifest = client.functions().describe(&sha256(to)).await?;
@@ -288,11 +292,12 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
         client.functions().canary(name, None).await?;
     }
     let alias = names::history(client, name).await?;
-    let now = alias.now().component;
+    let now = alias.current().component;
     let (text, canary) = match alias.canary {
         None => (format!("all calls to {name} are routed to {}", sha256(now)), None),
-        Some(aspen_client::Canary { pointed, percent }) => {
-            let (to, since) = (pointed.component, print_time(pointed.time));
+        Some(aspen_client::Canary { target, percent }) => {
+            let to = target.component;
+            let since = print_time(target.time);
             let text =
                 format!("{name} routes {percent}% of key tags to {} (since {since})", sha256(to));
             (text, Some(json!({ "component": to.to_string(), "percent": percent })))

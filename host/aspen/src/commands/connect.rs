@@ -131,13 +131,14 @@ pub fn read_secret(file: &Path) -> Result<Secret, Failure> {
 /// Returns the nodes' responses. Fails if any node reports that this client is over budget. Also
 /// fails if no request succeeded and a node denied permission. Such nodes would otherwise be
 /// misreported as unreachable.
-pub fn answers<T>(mut responses: Answers<T>) -> Result<Answers<T>, Failure> {
-    let is_silent = responses.iter().all(|(_, answer)| answer.is_err());
+pub fn responses<T>(mut responses: Responses<T>) -> Result<Responses<T>, Failure> {
+    let is_unresponsive = responses.iter().all(|(_, response)| response.is_err());
     let is_refusal = |error: &Error| match error.kind() {
         ErrorKind::ResourceExhausted => true,
-        kind => is_silent && kind == ErrorKind::PermissionDenied,
+        kind => is_unresponsive && kind == ErrorKind::PermissionDenied,
     };
-    let refused = responses.iter().position(|(_, answer)| answer.as_ref().is_err_and(is_refusal));
+    let refused =
+        responses.iter().position(|(_, response)| response.as_ref().is_err_and(is_refusal));
     if let Some(at) = refused {
         responses.swap_remove(at).1?;
     }
@@ -145,4 +146,4 @@ pub fn answers<T>(mut responses: Answers<T>) -> Result<Answers<T>, Failure> {
 }
 
 /// Each node's address and response.
-pub type Answers<T> = Vec<(PeerAddr, Result<T, Error>)>;
+pub type Responses<T> = Vec<(PeerAddr, Result<T, Error>)>;

@@ -11,13 +11,13 @@ use aspen_client::{Client, NodeId, PeerAddr};
 use aspen_protocol::DiskUse;
 use serde_json::json;
 
-use crate::commands::connect::{Answers, answers};
+use crate::commands::connect::{Responses, responses};
 use crate::failure::Failure;
 use crate::print::{Table, print_json, print_line, size};
 
 /// Prints a line for each reachable node; `name` identifies the nodes.
 pub fn print(
-    disks: Answers<DiskUse>,
+    disks: Responses<DiskUse>,
     name: impl Fn(&PeerAddr) -> Option<NodeId>,
 ) -> Result<(), Failure> {
     let mut table =
@@ -41,7 +41,7 @@ pub fn print(
 
 /// Prints disk usage as JSON.
 pub async fn print_as_json(client: &Client) -> Result<(), Failure> {
-    let responses = answers(client.admin().disk_usage().await)?;
+    let responses = responses(client.admin().disk_usage().await)?;
     let nodes = responses.iter().map(|(address, disk)| match disk {
         Ok(disk) => json!({
             "address": address.to_string(),

@@ -51,7 +51,8 @@ const FILES_PER_NODE: u64 = 100;
 
 /// Reads the entire directory and prints its contents and any problems.
 pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
-    let (mut replicas, mut problems) = (vec![], vec![]);
+    let mut replicas = vec![];
+    let mut problems = vec![];
     let mut table = Table::new("shard, >log entries, >state, >snapshot");
     let bar = indicatif::ProgressBar::new_spinner();
     let mut last_entry: Option<Timestamp> = None;
@@ -65,7 +66,9 @@ pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {
     let identity = identity.await.map_err(|error| refused(&error))?;
     bar.finish_and_clear();
     if !as_json {
-        let (node, cluster, shards) = (identity.node, identity.cluster, identity.shards);
+        let node = identity.node;
+        let cluster = identity.cluster;
+        let shards = identity.shards;
         let address = &identity.address.addr;
         print_line(&format!(
             "{node} at {address}, in cluster {cluster:032x} with {shards} shards"
@@ -156,7 +159,8 @@ fn add_replica(table: &mut Table, replica: &ReplicaReport) {
     let log =
         if log.is_empty() { "-".to_string() } else { format!("{} to {}", log.start, log.end - 1) };
     let index = |index: Option<u64>| index.map_or("-".to_string(), |index| index.to_string());
-    let (state, snapshot) = (index(files.state), index(files.snapshot));
+    let state = index(files.state);
+    let snapshot = index(files.snapshot);
     table.row(&[&name(*shard), &log, &state, &snapshot]);
 }
 

@@ -68,7 +68,9 @@ pub async fn run(options: &FromNode) -> Result<(), Failure> {
         (None, temporary) => temporary.iter().map(|it| it.path()).collect(),
     };
     let (done, result) = tokio_real::sync::oneshot::channel();
-    let (own, into, within) = (options.clone(), files.clone(), scratch.clone());
+    let own = options.clone();
+    let into = files.clone();
+    let within = scratch.clone();
     // The logs may contain calls, which need the same stack size as the apply thread.
     let thread = std::thread::Builder::new().stack_size(aspen_store::APPLY_STACK_BYTES);
     let work = move || drop(done.send(block_on(work(&own, into.as_ref(), &within))));
@@ -188,7 +190,8 @@ fn differences(recovered: &Recovered) -> Vec<String> {
         ));
     }
     lines.extend(recovered.doubts.iter().take(IN_DOUBT_LISTED_MAX).map(|doubt| {
-        let (txn, shard) = (doubt.txn, doubt.shard);
+        let txn = doubt.txn;
+        let shard = doubt.shard;
         match doubt.kind {
             InDoubtKind::Partial => format!("transaction {txn} is missing its writes on {shard}"),
             InDoubtKind::RolledBack => {

@@ -85,7 +85,7 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
 }
 
 /// Creates a new cluster from the input.
-pub async fn found(data: &Path, options: &Import) -> Result<(), Failure> {
+pub async fn bootstrap(data: &Path, options: &Import) -> Result<(), Failure> {
     keep_files_private();
     let leased = Cell::new(0);
     let entries = entries(&options.file, &leased)?;
@@ -136,7 +136,8 @@ async fn import(
 ) -> Result<(u64, u64), Failure> {
     let client = &options.force.client(client);
     let bar = progress_bar("{spinner} {human_pos} keys, {per_sec}");
-    let (mut written, mut continues) = (0, Ok(true));
+    let mut written = 0;
+    let mut continues = Ok(true);
     while let Ok(true) = continues {
         let mut shards: BTreeMap<_, BTreeMap<Key, Value>> = BTreeMap::new();
         let read = read_batch(&mut entries, |key, value| {
@@ -173,7 +174,8 @@ fn read_batch(
     entries: &mut impl Iterator<Item = ParsedLine>,
     mut take: impl FnMut(Key, Value),
 ) -> Result<bool, String> {
-    let (mut lines, mut bytes) = (0, 0);
+    let mut lines = 0;
+    let mut bytes = 0;
     while lines < BATCH_LINES && bytes < BATCH_BYTES {
         let Some(entry) = entries.next() else { return Ok(false) };
         let Some((key, value)) = entry? else { continue };
@@ -218,7 +220,8 @@ fn table(read: impl Read) -> Result<impl Iterator<Item = ParsedLine>, Failure> {
         let found = columns.iter().position(|column| column == name);
         found.ok_or_else(|| Failure::other(format!("the header row has no column `{name}`")))
     };
-    let (key, value) = (column("key")?, column("value")?);
+    let key = column("key")?;
+    let value = column("value")?;
     Ok(table.into_records().map(move |row| {
         let row = row.map_err(|error| error.to_string())?;
         let cell = |at: usize| row.get(at).unwrap_or_default().as_bytes().to_vec();

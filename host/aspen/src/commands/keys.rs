@@ -212,7 +212,8 @@ fn report_written(
     key: &Key,
     WriteReply { version, revision }: &WriteReply,
 ) -> Result<(), Failure> {
-    let (version, revision) = (version.get(), revision.get());
+    let version = version.get();
+    let revision = revision.get();
     let text = format!("{done}version {version} at revision {revision}");
     let key = bytes_json(key.as_bytes());
     emit(as_json, &text, &json!({ "key": key, "version": version, "revision": revision }))
@@ -225,7 +226,8 @@ pub async fn get(cluster: &str, timeout: Option<Duration>, options: &Get) -> Res
         let Some(at) = options.at.or(options.stale.map(ReadAt::Stale)) else {
             return Client::connect_and_get(&ticket, limits(timeout), key).await;
         };
-        let (client, key) = (Client::connect_with(&ticket, limits(timeout)).await?, key.to_vec());
+        let client = Client::connect_with(&ticket, limits(timeout)).await?;
+        let key = key.to_vec();
         Ok((client.clone(), async move { client.get_at(key, at).await }.boxed()))
     };
     let (client, record) = Box::pin(with_ticket(cluster, open)).await?;
@@ -282,7 +284,8 @@ fn max_age(text: &str) -> Result<Duration, String> {
 /// Prints how much data a range deletion would remove.
 async fn count_range(client: &Client, range: KeyRange, as_json: bool) -> Result<(), Failure> {
     let mut scan = client.scan(range, ScanOptions::default()).await?;
-    let (mut keys, mut bytes) = (0, 0);
+    let mut keys = 0;
+    let mut bytes = 0;
     while let Some(items) = scan.next_page().await? {
         for Item { key, record } in items {
             keys += 1;
@@ -360,12 +363,15 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
 
 /// Prints a consistent snapshot of a range.
 pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
-    let (prefix, at, csv) = (options.prefix.clone(), options.at, options.csv);
+    let prefix = options.prefix.clone();
+    let at = options.at;
+    let csv = options.csv;
     let (limit, reverse, keys_only, stale, token) = Default::default();
     if prefix.start.ends_with(b"*") {
         eprintln!("aspen: warning: * is not a wildcard here; specify only the key prefix");
     }
-    let (consistent, json) = (at.is_none(), !csv);
+    let consistent = at.is_none();
+    let json = !csv;
     let options =
         Scan { prefix, limit, reverse, keys_only, stale, consistent, at, token, json, csv };
     let exported = interruptible(scan(client, &options), "interrupted").await.flatten();
@@ -397,7 +403,8 @@ fn table_row(key: &Key, record: &Record) -> Result<Vec<u8>, Failure> {
     let numbers =
         [version.get(), create_revision.get(), mod_revision.get()].map(|it| it.to_string());
     let [version, created, changed] = numbers;
-    let (key, value) = (text(key.as_bytes())?, text(value.as_bytes())?);
+    let key = text(key.as_bytes())?;
+    let value = text(value.as_bytes())?;
     Ok(table_line(&[key, value, version, created, changed, lease]))
 }
 

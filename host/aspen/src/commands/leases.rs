@@ -50,23 +50,23 @@ pub async fn run(client: &Client, command: &Lease) -> Result<(), Failure> {
     match command {
         Lease::Grant { ttl, key, json } => {
             let lease = client.leases().grant(key.as_bytes(), *ttl).await?;
-            let answer = json!({ "lease": lease.id.to_string(), "shard": lease.shard.get() });
+            let response = json!({ "lease": lease.id.to_string(), "shard": lease.shard.get() });
             let text = format!("lease {}", lease.id);
-            emit(*json, &text, &answer)
+            emit(*json, &text, &response)
         }
         Lease::Keepalive(named) => {
             let lease = find(named)?;
             let due = client.leases().keep_alive(lease).await?;
-            let answer = json!({ "lease": lease.id.to_string(), "due_ms": due.get() });
+            let response = json!({ "lease": lease.id.to_string(), "due_ms": due.get() });
             let text = format!("lease {} expires at {}", lease.id, time(due));
-            emit(named.json, &text, &answer)
+            emit(named.json, &text, &response)
         }
         Lease::Revoke(named) => {
             let lease = find(named)?;
             let keys = client.leases().revoke(lease).await?;
-            let answer = json!({ "lease": lease.id.to_string(), "keys_removed": keys });
+            let response = json!({ "lease": lease.id.to_string(), "keys_removed": keys });
             let text = format!("lease {} revoked, removed {keys} keys", lease.id);
-            emit(named.json, &text, &answer)
+            emit(named.json, &text, &response)
         }
         Lease::Show(named) => show(client, named).await,
     }
@@ -86,7 +86,8 @@ async fn show(client: &Client, named: &NamedLease) -> Result<(), Failure> {
     }
     // Omit milliseconds if at least ten seconds remain.
     let unit_ms = if info.left_ms >= 10_000 { 1_000 } else { 1 };
-    let (ttl, left) = (print_ms(info.ttl_ms), print_ms(info.left_ms / unit_ms * unit_ms));
+    let ttl = print_ms(info.ttl_ms);
+    let left = print_ms(info.left_ms / unit_ms * unit_ms);
     print_line(&format!("lease {}: {left} of {ttl} left, {} keys", info.lease, info.keys.len()))?;
     info.keys.iter().try_for_each(|key| print_line(&key.to_string()))
 }

@@ -137,7 +137,8 @@ fn add_row(table: &mut Table, of: &FunctionStatistics, names: &[Name]) -> Vec<St
     let name = if names.is_empty() { "-".into() } else { names.join(", ") };
     let hash = &of.component.to_string()[..8];
     let faulted: u64 = of.faulted.iter().map(|(_, count)| count).sum();
-    let (fuel, micros) = (&of.fuel, &of.micros);
+    let fuel = &of.fuel;
+    let micros = &of.micros;
     table.row(&[
         &name,
         &hash,

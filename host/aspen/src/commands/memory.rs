@@ -36,7 +36,8 @@ fn default_size(memory: Option<u64>) -> u64 {
 
 /// Returns the machine's memory in bytes, or the limit of this process's cgroup if that is lower.
 fn memory_limit() -> Option<u64> {
-    let (mut system, pid) = (System::new().ok()?, sysinfo::get_current_pid().ok()?);
+    let mut system = System::new().ok()?;
+    let pid = sysinfo::get_current_pid().ok()?;
     system.refresh_memory();
     let details = ProcessRefreshKind::nothing().without_tasks();
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, details);

@@ -8,7 +8,7 @@ use aspen_node::ShardedRaftNode;
 use aspen_store::directory_of;
 use clap::Args;
 
-use crate::commands::connect::answers;
+use crate::commands::connect::responses;
 use crate::failure::Failure;
 use crate::print::print_bytes;
 use aspen_server::metrics::{Format, replace_file, text_of};
@@ -28,7 +28,7 @@ pub struct Metrics {
 /// Prints metrics from all reachable nodes.
 pub async fn run(client: &Client, options: &Metrics) -> Result<(), Failure> {
     let mut nodes = vec![];
-    for (node, metrics) in answers(client.admin().metrics().await)? {
+    for (node, metrics) in responses(client.admin().metrics().await)? {
         match metrics {
             Ok(metrics) => nodes.push(metrics),
             Err(error) => eprintln!("aspen: warning: {} is unreachable: {error}", node.addr),

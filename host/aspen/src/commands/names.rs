@@ -44,8 +44,8 @@ async fn by_prefix(client: &Client, start: &str) -> Result<ComponentHash, Failur
     let mut found = std::collections::BTreeSet::new();
     for info in client.functions().list().await? {
         let Alias { history, canary, .. } = client.functions().history(info.name.as_str()).await?;
-        let pointed = history.iter().chain(canary.as_ref().map(|canary| &canary.pointed));
-        let hashes = pointed.map(|pointed| pointed.component);
+        let target = history.iter().chain(canary.as_ref().map(|canary| &canary.target));
+        let hashes = target.map(|target| target.component);
         found.extend(hashes.filter(|hash| has_prefix(*hash, start)));
     }
     match (found.pop_first(), found.len()) {
@@ -68,7 +68,7 @@ async fn by_prefix(client: &Client, start: &str) -> Result<ComponentHash, Failur
 pub async fn hash_of(client: &Client, text: &str) -> Result<ComponentHash, Failure> {
     match component(client, text).await? {
         ComponentRef::Hash(hash) => Ok(hash),
-        ComponentRef::Name(name) => Ok(history(client, name.as_str()).await?.now().component),
+        ComponentRef::Name(name) => Ok(history(client, name.as_str()).await?.current().component),
     }
 }
 

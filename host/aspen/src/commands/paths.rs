@@ -15,7 +15,8 @@ pub fn print(client: &Client, observation: &Observation) -> Result<(), Failure> 
         [] => "-".to_string(),
         nodes => nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" "),
     };
-    let (mut table, mut notes) = (Table::new("node, direct, relayed"), String::new());
+    let mut table = Table::new("node, direct, relayed");
+    let mut notes = String::new();
     let mut has_relay = client.relay().is_some();
     for (address, NodeStatus { node, paths, .. }) in nodes(observation) {
         has_relay |= !paths.relayed.is_empty();
@@ -43,7 +44,7 @@ pub fn add_to_json(client: &Client, observation: &Observation, replica: &mut Jso
 }
 
 fn nodes(observation: &Observation) -> impl Iterator<Item = (&PeerAddr, &NodeStatus)> {
-    observation.answers.iter().filter_map(|(at, status)| Some((at, status.as_ref().ok()?)))
+    observation.responses.iter().filter_map(|(at, status)| Some((at, status.as_ref().ok()?)))
 }
 
 fn forwarder(client: &Client, observation: &Observation, node: &PeerAddr) -> Option<NodeId> {

@@ -83,7 +83,8 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
         return emit(*json, &format!("removed quota {prefix}"), &json!({ "prefix": prefix }));
     }
     let before = before.map(|quota| quota.limit).unwrap_or_default();
-    let (keys, bytes) = (keys.map_or(before.keys, |it| it.0), size.map_or(before.bytes, |it| it.0));
+    let keys = keys.map_or(before.keys, |it| it.0);
+    let bytes = size.map_or(before.bytes, |it| it.0);
     check_key_limit(prefix, keys, client.router()).map_err(Failure::usage)?;
     client.admin().set_quota(prefix, Some(QuotaLimit { keys, bytes })).await?;
     let bar = ProgressBar::new_spinner();
@@ -107,7 +108,8 @@ pub fn check_key_limit(
     keys: Option<u64>,
     router: &ShardRouter,
 ) -> Result<(), String> {
-    let (shards, home) = (router.shards(), router.range_shard(&prefix.prefix_range()));
+    let shards = router.shards();
+    let home = router.range_shard(&prefix.prefix_range());
     if home.is_none() && keys.is_some_and(|keys| (1..shards.into()).contains(&keys)) {
         return Err(format!(
             "{prefix} spans {shards} shards: allow at least one key per shard, or use a {{tag}}"

@@ -101,7 +101,8 @@ impl Project {
                 sleep(LISTING_INTERVAL).await;
             }
             print_line(&format!("building {}", self.alias))?;
-            let (start, mut is_stale) = (Instant::now(), false);
+            let start = Instant::now();
+            let mut is_stale = false;
             let mut build = self.build().map_err(cannot_build)?;
             // A stale build is not killed, because it may be installing packages. Only edits make
             // it stale, because a build script may rewrite a generated source every time.
@@ -146,9 +147,11 @@ impl Project {
 
     /// Uploads the built component with its tables, and writes the clients.
     async fn deploy(&self, client: &Client, start: Instant) -> Result<(), Failure> {
-        let (alias, file) = (&self.alias, self.component());
+        let alias = &self.alias;
+        let file = self.component();
         let bytes = fs::read(&file).map_err(|error| Failure::at(&file, error))?;
-        let (hash, functions) = (ComponentHash::of(&bytes), client.functions());
+        let hash = ComponentHash::of(&bytes);
+        let functions = client.functions();
         let uploaded = SchemaProgress::new(false)
             .run(REPEAT, async |show| functions.observed(show).upload(alias, bytes).await)
             .await;
@@ -169,7 +172,7 @@ impl Project {
     }
 
     async fn running(&self, client: &Client) -> Option<ComponentHash> {
-        client.functions().history(&self.alias).await.ok().map(|alias| alias.now().component)
+        client.functions().history(&self.alias).await.ok().map(|alias| alias.current().component)
     }
 
     fn report(&self, event: &str, running: Option<ComponentHash>) -> Result<(), Failure> {

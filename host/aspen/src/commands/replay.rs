@@ -34,7 +34,8 @@ pub struct Replay {
 
 /// Runs the entry and prints its effects.
 pub fn run(options: &Replay) -> Result<(), Failure> {
-    let (shard, index) = (ShardId::new(options.shard), options.index);
+    let shard = ShardId::new(options.shard);
+    let index = options.index;
     let data = &options.data;
     if !data.join("node.json").exists() {
         let message = format!(

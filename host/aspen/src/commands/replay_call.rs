@@ -94,8 +94,10 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     let Differences { calls, results, writes, fuel, fuel_was, fuel_now, first } = found;
     if options.json {
         let first = first.map(|(set, was, now)| {
-            let (shard, revision) = (set.shard.get(), set.revision.get());
-            let (was, now) = (reply_json(&was), reply_json(&now));
+            let shard = set.shard.get();
+            let revision = set.revision.get();
+            let was = reply_json(&was);
+            let now = reply_json(&now);
             json!({
                 "shard": shard, "revision": revision, "call": call_text(&set),
                 "was": was, "now": now,
@@ -144,7 +146,8 @@ async fn calls(client: &Client, options: &DryRun) -> Result<(Vec<ChangeSet>, Ski
     let watch = WatchOptions::default().from(from).keys_only(true);
     let mut watch = client.watch(KeyRange::all(), watch).await?;
     let mark = client.watermark(KeyRange::all()).await?;
-    let (mut calls, mut skipped) = (vec![], Skipped::default());
+    let mut calls = vec![];
+    let mut skipped = Skipped::default();
     while let Some(set) = watch.recv_until(&mark).await? {
         match &set.cause {
             Cause::CallWithArguments { component, .. } if components.contains(component) => {
@@ -168,8 +171,8 @@ async fn calls(client: &Client, options: &DryRun) -> Result<(Vec<ChangeSet>, Ski
 impl Differences {
     fn add(mut self, (set, was, now): CallComparison) -> Differences {
         let fuel = |reply: &DryRunReply| reply.reply.as_ref().map_or(0, |reply| reply.fuel.get());
-        let (other_result, other_writes) =
-            (result(&was) != result(&now), !has_same_writes(&was.effects, &now.effects));
+        let other_result = result(&was) != result(&now);
+        let other_writes = !has_same_writes(&was.effects, &now.effects);
         self.calls += 1;
         self.results += u64::from(other_result);
         self.writes += u64::from(other_writes);

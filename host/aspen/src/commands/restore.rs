@@ -85,9 +85,11 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     let Restore { directory, data, to, key_file, shards, replicas, paused, json } = options;
     let files = Files::new(directory, secret_keys(key_file.as_deref())?);
     let restore_point = Restorable::find(&files, to.map(Timestamp::new))?;
-    let (bar, time, before) = (Bar::new("restored"), restore_point.time(), restore_point.shards());
-    let (differences, policy) =
-        (restore_point.differences().to_vec(), restore_point.policy().clone());
+    let bar = Bar::new("restored");
+    let time = restore_point.time();
+    let before = restore_point.shards();
+    let differences = restore_point.differences().to_vec();
+    let policy = restore_point.policy().clone();
     if restore_point.components() > 0 && !json {
         eprintln!(
             "compiling {} components; large ones can take a minute each",
@@ -119,11 +121,11 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
              records hash"
         );
     }
-    if has_restricted_founder(&policy) {
+    if has_restricted_root(&policy) {
         eprintln!(
-            "aspen: warning: `founder` was removed or restricted in the old cluster, but is an \
+            "aspen: warning: `root` was removed or restricted in the old cluster, but is an \
              administrator in the new one; before you unpause, cancel any unwanted timers that \
-             have `founder` or no principal as their author"
+             have `root` or no principal as their author"
         );
     }
     if !json {
@@ -137,10 +139,10 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns true if the policy gives `founder` less access than the new cluster's first ticket has.
-fn has_restricted_founder(policy: &Policy) -> bool {
-    let founder = policy.principals.iter().find(|(name, _)| name.as_str() == "founder");
-    let is_unrestricted = founder.is_some_and(|(_, PrincipalPolicy { roles, until, budget })| {
+/// Returns true if the policy gives `root` less access than the new cluster's first ticket has.
+fn has_restricted_root(policy: &Policy) -> bool {
+    let root = policy.principals.iter().find(|(name, _)| name.as_str() == "root");
+    let is_unrestricted = root.is_some_and(|(_, PrincipalPolicy { roles, until, budget })| {
         let mut permissions = roles.iter().filter_map(|role| policy.roles.get(role)).flatten();
         until.is_none() && budget.is_none() && permissions.any(|it| *it == Permission::Admin)
     });
@@ -153,7 +155,7 @@ fn print_credentials(policy: &Policy) {
         return eprintln!("access control is disabled: the new ticket has full access");
     }
     eprintln!(
-        "the access policy was restored; the new ticket belongs to the administrator `founder`, \
+        "the access policy was restored; the new ticket belongs to the administrator `root`, \
          and other principals need new credentials; review `aspen function timer list` before you \
          resume them"
     );
@@ -162,7 +164,7 @@ fn print_credentials(policy: &Policy) {
         let left = until.map(|until| (until.get() / 1_000).saturating_sub(now));
         if left == Some(0) {
             eprintln!("  # {name} has expired");
-        } else if name.as_str() != "founder" {
+        } else if name.as_str() != "root" {
             let mut options: Vec<_> = roles.iter().map(|role| format!("--role {role}")).collect();
             options.extend(budget.map(|units| format!("--budget {units}")));
             options.extend(left.map(|seconds| format!("--expires {seconds}s")));
@@ -184,7 +186,8 @@ pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> 
     if had_timers {
         emit(options.json, "timers resumed", &json!({ "timers": "all", "paused": false }))?;
     }
-    let (consumers, mut left) = (client.admin().paused_consumers().await?, vec![]);
+    let consumers = client.admin().paused_consumers().await?;
+    let mut left = vec![];
     if !had_timers && consumers.is_empty() {
         eprintln!("aspen: nothing is paused");
     }
@@ -214,7 +217,8 @@ async fn print_missed(
     consumer: &PausedConsumer,
     as_json: bool,
 ) -> Result<bool, Failure> {
-    let (name, mut printed) = (&consumer.name, Ok(false));
+    let name = &consumer.name;
+    let mut printed = Ok(false);
     let missed = consumer.missed(client, |key| {
         if printed.is_ok() {
             let json = json!({ "consumer": name, "missed": bytes_json(key.as_bytes()) });

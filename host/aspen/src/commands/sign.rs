@@ -121,6 +121,7 @@ fn parse(text: &[u8]) -> Option<(String, Signature)> {
     let file: SignatureFile = serde_json::from_slice(text).ok()?;
     let unhex = |text: &str| HEXLOWER.decode(text.as_bytes()).ok();
     let publisher = Caller::new(unhex(&file.publisher)?.try_into().ok()?);
-    let (component, bytes) = (file.component.parse().ok()?, unhex(&file.signature)?.into());
+    let component = file.component.parse().ok()?;
+    let bytes = unhex(&file.signature)?.into();
     Some((file.name, Signature { component, publisher, bytes }))
 }

@@ -31,7 +31,7 @@ use clap::Args;
 use serde_json::{Value as Json, json};
 use tokio_real::time::{sleep, timeout};
 
-use crate::commands::connect::{answers, poll_once};
+use crate::commands::connect::{poll_once, responses};
 use crate::commands::disk_use;
 use crate::commands::metrics::check_metrics_file;
 use crate::commands::paths;
@@ -105,11 +105,12 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
         write_metrics(file, observed.as_ref().ok().map(Observation::diagnosis).as_ref());
     }
     let observation = observed?;
-    let (diagnosis, info, responses) =
-        (observation.diagnosis(), &observation.info, &observation.answers);
+    let diagnosis = observation.diagnosis();
+    let info = &observation.info;
+    let responses = &observation.responses;
     let logs = change_logs(logs, &diagnosis).await;
     if options.json {
-        let json = |answer| answer_json(info, &logs, answer);
+        let json = |response| response_json(info, &logs, response);
         let mut rows: Vec<Json> = responses.iter().flat_map(json).collect();
         for row in &mut rows {
             let node = row["node"].as_u64().map(NodeId::new);
@@ -138,7 +139,7 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
 /// Collects the status of every node. Fails if no node answers.
 pub async fn observe(client: &Client) -> Result<Observation, Failure> {
     let mut observation = Observation::of(client).await?;
-    observation.answers = answers(observation.answers)?;
+    observation.responses = responses(observation.responses)?;
     Ok(observation)
 }
 
@@ -163,7 +164,7 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
     problems.iter().try_for_each(|problem| print_line(problem))?;
     let mut table = Table::new("node, state, >leaders, >replicas, >applied/s, >size");
     let mut rows: Vec<_> = nodes.iter().map(|node| (node.node, Some(node))).collect();
-    rows.extend(diagnosis.silent().into_iter().map(|node| (node, None)));
+    rows.extend(diagnosis.unresponsive().into_iter().map(|node| (node, None)));
     rows.sort_by_key(|(node, _)| *node);
     for (node, status) in rows {
         match status {
@@ -173,7 +174,8 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
     }
     print_line(&format!("\n{table}"))?;
     zones::print_table(diagnosis)?;
-    let (shards, idle) = (diagnosis.shards(), diagnosis.without_leader());
+    let shards = diagnosis.shards();
+    let idle = diagnosis.without_leader();
     let is_shown =
         |shard: &ShardId| all_shards || shards.len() <= SHARDS_SHOWN || idle.contains(shard);
     let shown: Vec<ShardId> = shards.keys().copied().filter(is_shown).collect();
@@ -244,7 +246,8 @@ fn add_node(table: &mut Table, status: &NodeStatus) {
     let replicas = status.shards.iter().chain(status.system.as_deref());
     let failed = replicas.filter(|shard| shard.failed.is_some()).count();
     let state = if failed > 0 { format!("{failed} FAILED") } else { "up".into() };
-    let (rate, bytes) = (sum(|shard| shard.rate), sum(|shard| shard.bytes));
+    let rate = sum(|shard| shard.rate);
+    let bytes = sum(|shard| shard.bytes);
     table.row(&[&status.node, &state, &leads, &status.shards.len(), &rate, &size(bytes)]);
 }
 
@@ -266,7 +269,7 @@ fn add_shard(table: &mut Table, diagnosis: &Diagnosis<'_>, shard: &ReplicaStatus
     table.row(&[shard, &leader, term, &applied, rate, &size(*bytes), keys, digest, &replicas]);
 }
 
-fn answer_json<E: ToString>(
+fn response_json<E: ToString>(
     info: &ClusterInfo,
     logs: &[(ShardId, ChangeLogStatus)],
     (address, status): &(PeerAddr, Result<NodeStatus, E>),

@@ -128,9 +128,11 @@ fn report(calls: &[TestCall], lists_calls: bool) -> String {
     }
     let mut table = Table::new("function, >calls, >faults, >min fuel, >max fuel");
     for (name, fuels) in functions {
-        let (calls, faults) = (fuels.len(), fuels.iter().filter(|fuel| fuel.is_none()).count());
+        let calls = fuels.len();
+        let faults = fuels.iter().filter(|fuel| fuel.is_none()).count();
         let used = || fuels.iter().flatten().copied();
-        let (min, max) = (shown(used().min(), "-"), shown(used().max(), "-"));
+        let min = shown(used().min(), "-");
+        let max = shown(used().max(), "-");
         table.row(&[&name, &calls, &faults, &min, &max]);
     }
     if lists_calls { format!("{listing}\n\n{table}") } else { table.to_string() }

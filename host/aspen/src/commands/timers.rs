@@ -150,7 +150,8 @@ async fn set(client: &Client, options: &Set) -> Result<(), Failure> {
     }
     let due = client.timers().set(&component, name, function, &args, first, *every).await?;
     let again = every.map(|every| format!(", then every {}", print_ms(millis(every))));
-    let (at, again) = (print_time(due), again.unwrap_or_default());
+    let at = print_time(due);
+    let again = again.unwrap_or_default();
     let text = format!("timer {name} will call {component} {function} at {at}{again}");
     emit(*json, &text, &json!({ "name": bytes_json(name.as_bytes()), "due_ms": due.get() }))
 }
@@ -160,7 +161,8 @@ async fn list(client: &Client, options: &List) -> Result<(), Failure> {
     if let Some(component) = &options.component {
         filter.component = Some(names::component(client, component).await?);
     }
-    let (mut timers, mut count) = (pin!(client.timers().scan(filter)), 0);
+    let mut timers = pin!(client.timers().scan(filter));
+    let mut count = 0;
     while let Some(timer) = timers.try_next().await? {
         if count == options.limit && count > 0 {
             eprintln!("aspen: more timers exist; use --limit 0 to list all");
@@ -205,7 +207,9 @@ async fn change(
 
 fn row(timer: &Timer) -> String {
     let Timer { call, state, due, every_ms, runs, last, .. } = timer;
-    let (component, function, name) = (&call.component, &call.function, &call.key);
+    let component = &call.component;
+    let function = &call.function;
+    let name = &call.key;
     let every = every_ms.map_or("once".into(), |every_ms| format!("every {}", print_ms(every_ms)));
     let next = match state {
         TimerState::Pending => format!("next {}", print_time(*due)),
@@ -216,7 +220,8 @@ fn row(timer: &Timer) -> String {
         Some(error) => format!(", last {}: {error}", print_time(last.time)),
         None => format!(", last returned {}", print_time(last.time)),
     });
-    let (args, last) = (arguments(&call.args), last.unwrap_or_default());
+    let args = arguments(&call.args);
+    let last = last.unwrap_or_default();
     let author = author(timer).map(|name| format!(" by {name}")).unwrap_or_default();
     format!("{name}: {component} {function}({args}){author}, {every}, {next}, {runs} runs{last}")
 }

@@ -18,7 +18,7 @@ use tokio_real::sync::mpsc;
 use tokio_real::time::{sleep, timeout};
 use tokio_real::{self as tokio};
 
-use crate::commands::connect::{answers, poll_once};
+use crate::commands::connect::{poll_once, responses};
 use crate::commands::top::screen::Screen;
 use crate::commands::top::summary::{Sample, Summary};
 use crate::commands::values::interval;
@@ -61,8 +61,8 @@ pub async fn run(client: &Client, options: &Top) -> Result<(), Failure> {
 
 /// Samples all nodes.
 async fn sample(client: &Client) -> Result<Sample, Failure> {
-    let (info, responses) =
-        (client.admin().cluster().await?, answers(client.admin().metrics().await)?);
+    let info = client.admin().cluster().await?;
+    let responses = responses(client.admin().metrics().await)?;
     let nodes = responses.into_iter().filter_map(|(_, node)| node.ok()).collect();
     Ok(Sample { at: Instant::now(), info, nodes, notes: vec![] })
 }
@@ -120,7 +120,8 @@ async fn show(
         }
     };
     tokio::pin!(poller);
-    let (mut summary, mut screen) = (None::<Summary>, Screen::default());
+    let mut summary = None::<Summary>;
+    let mut screen = Screen::default();
     loop {
         terminal.draw(|frame| screen.draw(frame, summary.as_ref()))?;
         tokio::select! {

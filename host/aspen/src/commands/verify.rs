@@ -47,7 +47,8 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     if options.records {
         return records(client, options).await;
     }
-    let (router, shards) = (client.router(), client.admin().cluster().await?.shards);
+    let router = client.router();
+    let shards = client.admin().cluster().await?.shards;
     let shards: Vec<ShardId> = match options.shard {
         Some(shard) if shard >= shards => {
             let message = format!("shard {shard} does not exist; the cluster has {shards} shards");
@@ -123,11 +124,13 @@ fn check_results(all: &[ShardVerification]) -> Result<(), Failure> {
 
 /// Describes which of a shard's replicas differ and how to repair them.
 fn difference(verified: &ShardVerification) -> Option<String> {
-    let (differing, shard) = (verified.differing(), verified.shard);
+    let differing = verified.differing();
+    let shard = verified.shard;
     if differing.is_empty() {
         return None;
     }
-    let (who, at) = (spaced(&differing), verified.index.get());
+    let who = spaced(&differing);
+    let at = verified.index.get();
     Some(match verified.majority() {
         Some(_) => format!(
             "{shard} on {who} differs from the majority as of entry {at}\nstop {who}, remove \
@@ -151,7 +154,8 @@ fn add_rows(table: &mut Table, verified: &ShardVerification) {
         let (group, rest): (Vec<_>, Vec<_>) = left.into_iter().partition(same);
         let nodes: Vec<NodeId> = group.iter().map(|replica| replica.node).collect();
         let differs = if nodes.iter().any(|it| differing.contains(it)) { " DIFFERS" } else { "" };
-        let (digits, nodes) = (&hash.to_string()[..DIGITS], spaced(&nodes) + differs);
+        let digits = &hash.to_string()[..DIGITS];
+        let nodes = spaced(&nodes) + differs;
         let index = verified.index.get();
         table.row(&[&verified.shard, &index, &hash.keys, &size(hash.bytes), &digits, &nodes]);
         left = rest;

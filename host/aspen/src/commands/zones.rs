@@ -73,7 +73,8 @@ pub fn print_losses(diagnosis: &Diagnosis<'_>) -> Result<(), Failure> {
 pub fn losses_json(diagnosis: &Diagnosis<'_>) -> Vec<Json> {
     let of_zone = |(zone, groups): (&Name, Vec<ShardId>)| {
         let shards = groups.iter().filter(|it| **it != ShardId::SYSTEM).map(|it| it.get());
-        let (shards, system) = (shards.collect::<Vec<_>>(), groups.contains(&ShardId::SYSTEM));
+        let shards = shards.collect::<Vec<_>>();
+        let system = groups.contains(&ShardId::SYSTEM);
         json!({ "zone": zone, "stops_shards": shards, "stops_system_group": system })
     };
     diagnosis.stopped_by_zone().into_iter().map(of_zone).collect()

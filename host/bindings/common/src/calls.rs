@@ -73,8 +73,10 @@ pub struct Invocation {
 impl Invocation {
     /// Moves the key and the arguments into the client's type. The names remain, for messages.
     pub fn routed(&mut self, cross_shard: bool) -> aspen_client::Invocation {
-        let (component, function) = (self.component.clone(), self.function.clone());
-        let (key, args) = (self.key.take(), std::mem::take(&mut self.args));
+        let component = self.component.clone();
+        let function = self.function.clone();
+        let key = self.key.take();
+        let args = std::mem::take(&mut self.args);
         aspen_client::Invocation { component, function, args, key, cross_shard }
     }
 

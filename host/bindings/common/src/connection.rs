@@ -26,7 +26,8 @@ pub struct Connection {
 
 impl Connection {
     fn new(client: Client, store: Option<Embedded>) -> Connection {
-        let (store, is_closed) = (Arc::new(Mutex::new(store)), watch::Sender::default());
+        let store = Arc::new(Mutex::new(store));
+        let is_closed = watch::Sender::default();
         Connection { client, store, is_closed, runtime: Handle::current(), parent: None }
     }
 
@@ -64,7 +65,8 @@ impl Connection {
             Some(ms) => self.client.with_idempotency_key_for(key, milliseconds(ms)?)?,
             None => self.client.with_idempotency_key(key)?,
         };
-        let (store, is_closed) = (self.store.clone(), self.is_closed.clone());
+        let store = self.store.clone();
+        let is_closed = self.is_closed.clone();
         let parent = Some(self.parent.as_ref().unwrap_or(self).clone());
         Ok(Connection { client, store, is_closed, runtime: self.runtime.clone(), parent })
     }
@@ -77,7 +79,8 @@ impl Connection {
     /// Closes the client and any embedded store. In-flight requests fail.
     pub async fn close(&self) {
         self.is_closed.send_replace(true);
-        let (client, store) = (self.client(), self.store.clone());
+        let client = self.client();
+        let store = self.store.clone();
         // Use a separate task, so that the shutdown completes even if the caller is canceled.
         let closing = spawn(async move {
             let mut store = store.lock().await;

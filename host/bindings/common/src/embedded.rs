@@ -115,8 +115,10 @@ impl Transport for LibraryTransport {
         body: Bytes,
         deadline: Duration,
     ) -> BoxFuture<Result<Bytes, NetError>> {
-        let (peer, is_local) = (*to, to.id == self.node.id);
-        let (store, request) = (self.store.clone(), self.request);
+        let peer = *to;
+        let is_local = to.id == self.node.id;
+        let store = self.store.clone();
+        let request = self.request;
         Box::pin(async move {
             let (reply, response) = Reply::channel();
             let _cancel_on_drop = {

@@ -99,7 +99,8 @@ pub struct Target {
 
 impl Target {
     pub fn convert(self) -> Result<Invocation, Error> {
-        let (key, args) = (self.key.map(Vec::from), decode_vals(&self.args.to_vec().into())?);
+        let key = self.key.map(Vec::from);
+        let args = decode_vals(&self.args.to_vec().into())?;
         Ok(Invocation { component: self.component, function: self.function, key, args })
     }
 }

@@ -91,7 +91,8 @@ impl Client {
         at: At,
         abort: Option<&Abort>,
     ) -> Reply<'env, Option<JsRecord>> {
-        let (client, key) = (self.0.client(), key.to_vec());
+        let client = self.0.client();
+        let key = key.to_vec();
         run(
             env,
             abort,
@@ -125,11 +126,14 @@ impl Client {
         lease_id: Option<String>,
         abort: Option<&Abort>,
     ) -> Reply<'env, Written> {
-        let (client, key, value) = (self.0.client(), key.to_vec(), value.to_vec());
+        let client = self.0.client();
+        let key = key.to_vec();
+        let value = value.to_vec();
         run(env, abort, async move {
             let expiry = expiry(ttl_ms, lease_id.as_deref())?;
             let written = client.put_expiring(key, value, expiry).await?;
-            let (version, revision) = (written.version.get(), written.revision.get());
+            let version = written.version.get();
+            let revision = written.revision.get();
             Ok(Written { version: version as i64, revision: revision as i64 })
         })
     }
@@ -141,7 +145,8 @@ impl Client {
         key: Buffer,
         abort: Option<&Abort>,
     ) -> Reply<'env, bool> {
-        let (client, key) = (self.0.client(), key.to_vec());
+        let client = self.0.client();
+        let key = key.to_vec();
         run(env, abort, async move { Ok(client.delete(key).await?.version.get() > 0) })
     }
 
@@ -152,7 +157,8 @@ impl Client {
         range: Range,
         abort: Option<&Abort>,
     ) -> Reply<'env, i64> {
-        let (client, range) = (self.0.client(), range.convert());
+        let client = self.0.client();
+        let range = range.convert();
         run(env, abort, async move { Ok(client.delete_range(range, |_| {}).await? as i64) })
     }
 
@@ -163,7 +169,8 @@ impl Client {
         scan: ScanArguments,
         abort: Option<&Abort>,
     ) -> Reply<'env, Scan> {
-        let (connection, scan) = (self.0.clone(), scan.convert());
+        let connection = self.0.clone();
+        let scan = scan.convert();
         run(env, abort, async move { Ok(Scan(Arc::new(scan?.stream(connection).await?))) })
     }
 
@@ -174,7 +181,8 @@ impl Client {
         scan: ScanArguments,
         abort: Option<&Abort>,
     ) -> Reply<'env, JsScanPage> {
-        let (client, scan) = (self.0.client(), scan.convert());
+        let client = self.0.client();
+        let scan = scan.convert();
         run(env, abort, async move {
             let page = scan?.page(&client).await?;
             Ok(JsScanPage {
@@ -192,7 +200,8 @@ impl Client {
         key: Buffer,
         abort: Option<&Abort>,
     ) -> Reply<'env, Versions> {
-        let (connection, key) = (self.0.clone(), key.to_vec());
+        let connection = self.0.clone();
+        let key = key.to_vec();
         run(env, abort, async move { Ok(Versions(Arc::new(Stream::versions(connection, &key)?))) })
     }
 
@@ -205,7 +214,8 @@ impl Client {
         before: bool,
         abort: Option<&Abort>,
     ) -> Reply<'env, Feed> {
-        let (connection, range) = (self.0.clone(), range.convert());
+        let connection = self.0.clone();
+        let range = range.convert();
         run(env, abort, async move {
             Ok(Feed(Arc::new(Stream::watch(connection, range, start, before).await?)))
         })
@@ -218,7 +228,8 @@ impl Client {
         range: Range,
         abort: Option<&Abort>,
     ) -> Reply<'env, (Vec<JsItem>, Feed)> {
-        let (connection, range) = (self.0.clone(), range.convert());
+        let connection = self.0.clone();
+        let range = range.convert();
         run(env, abort, async move {
             let (found, watch) = Stream::scan_and_watch(connection, range).await?;
             Ok((items(&found), Feed(Arc::new(watch))))
@@ -234,7 +245,8 @@ impl Client {
         options: ConsumerArguments,
         abort: Option<&Abort>,
     ) -> Reply<'env, Feed> {
-        let (connection, range) = (self.0.clone(), range.convert());
+        let connection = self.0.clone();
+        let range = range.convert();
         let ConsumerArguments { start, before, takeover_ms } = options;
         run(env, abort, async move {
             let consumer =
@@ -267,7 +279,8 @@ impl Client {
         component: Buffer,
         abort: Option<&Abort>,
     ) -> Reply<'env, String> {
-        let (client, component) = (self.0.client(), component.to_vec());
+        let client = self.0.client();
+        let component = component.to_vec();
         run(env, abort, async move {
             Ok(client.functions().upload(&name, component).await?.to_string())
         })
@@ -281,7 +294,8 @@ impl Client {
         ttl_ms: f64,
         abort: Option<&Abort>,
     ) -> Reply<'env, String> {
-        let (client, key) = (self.0.client(), key.to_vec());
+        let client = self.0.client();
+        let key = key.to_vec();
         run(env, abort, async move {
             Ok(client.leases().grant(key, milliseconds(ttl_ms)?).await?.id.to_string())
         })
@@ -338,7 +352,8 @@ impl Client {
         target: Target,
         cross_shard: bool,
     ) -> Reply<'env, LiveQuery> {
-        let (connection, call) = (self.0.clone(), target.convert());
+        let connection = self.0.clone();
+        let call = target.convert();
         run(env, None, async move {
             Ok(LiveQuery(Arc::new(Stream::subscribe(connection, &mut call?, cross_shard))))
         })
@@ -354,7 +369,8 @@ impl Client {
         expected: Vec<Expected>,
         abort: Option<&Abort>,
     ) -> Reply<'env, ReturnValue> {
-        let (client, call) = (self.0.client(), target.convert());
+        let client = self.0.client();
+        let call = target.convert();
         let reads: Result<_, _> =
             expected.iter().map(|it| precondition(it.key.to_vec(), it.expectation())).collect();
         run(env, abort, async move {
@@ -371,7 +387,8 @@ impl Client {
         timing: Timing,
         abort: Option<&Abort>,
     ) -> Reply<'env, i64> {
-        let (client, call) = (self.0.client(), target.convert());
+        let client = self.0.client();
+        let call = target.convert();
         run(env, abort, async move {
             let first = first_run(timing.first_ms, timing.is_absolute)?;
             Ok(call?.set_timer(&client, first, timing.every_ms).await? as i64)
@@ -386,7 +403,8 @@ impl Client {
         name: Buffer,
         abort: Option<&Abort>,
     ) -> Reply<'env, bool> {
-        let (client, name) = (self.0.client(), name.to_vec());
+        let client = self.0.client();
+        let name = name.to_vec();
         run(env, abort, async move { client.timers().cancel(&component, name).await })
     }
 
@@ -398,7 +416,8 @@ impl Client {
         name: Buffer,
         abort: Option<&Abort>,
     ) -> Reply<'env, bool> {
-        let (client, name) = (self.0.client(), name.to_vec());
+        let client = self.0.client();
+        let name = name.to_vec();
         run(env, abort, async move { client.timers().retry(&component, name).await })
     }
 

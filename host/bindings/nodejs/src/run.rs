@@ -56,7 +56,8 @@ where
 /// Creates an error whose message is a JSON object.
 pub fn to_error(error: Error) -> napi::Error {
     let keys: Vec<_> = error.conflicts().iter().map(|it| it.key.as_bytes()).collect();
-    let (kind, message) = (error.kind().name(), error.to_string());
+    let kind = error.kind().name();
+    let message = error.to_string();
     let error = json!({ "kind": kind, "message": message, "keys": keys, "log": error.log() });
     napi::Error::from_reason(error.to_string())
 }

@@ -98,7 +98,8 @@ impl Feed {
         received: i64,
         abort: Option<&Abort>,
     ) -> Reply<'env, i64> {
-        let (feed, effects) = (self.0.clone(), effects.map(|effects| effects.0.clone()));
+        let feed = self.0.clone();
+        let effects = effects.map(|effects| effects.0.clone());
         run(env, abort, async move {
             Ok(feed.commit(effects.as_deref(), received.cast_unsigned()).await? as i64)
         })

@@ -43,13 +43,15 @@ impl Table {
         at: At,
         abort: Option<&Abort>,
     ) -> Reply<'env, JsDatum> {
-        let (table, key) = (self.0.clone(), scalars(key));
+        let table = self.0.clone();
+        let key = scalars(key);
         run(env, abort, async move { table.get(key?, at.convert()?).await.map(datum) })
     }
 
     #[napi]
     pub fn scan<'env>(&self, env: &'env Env, selection: Selection, at: At) -> Reply<'env, RowScan> {
-        let (table, query) = (self.0.clone(), selection.convert());
+        let table = self.0.clone();
+        let query = selection.convert();
         run(env, None, async move { Ok(RowScan(Arc::new(table.scan(query?, at.convert()?)))) })
     }
 
@@ -62,7 +64,8 @@ impl Table {
         at: At,
         abort: Option<&Abort>,
     ) -> Reply<'env, (f64, JsDatum)> {
-        let (table, query) = (self.0.clone(), selection.convert());
+        let table = self.0.clone();
+        let query = selection.convert();
         run(env, abort, async move {
             let total = table.total(query?, at.convert()?).await?;
             Ok((total.count as f64, datum(Datum::Wide(total.sum))))
@@ -77,7 +80,8 @@ impl Table {
         start: Option<String>,
         abort: Option<&Abort>,
     ) -> Reply<'env, Feed> {
-        let (table, query) = (self.0.clone(), selection.convert());
+        let table = self.0.clone();
+        let query = selection.convert();
         run(env, abort, async move { Ok(Feed(Arc::new(table.watch(query?, start).await?))) })
     }
 }

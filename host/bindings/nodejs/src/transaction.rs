@@ -33,7 +33,8 @@ impl Attempts {
         has_failed: bool,
         abort: Option<&Abort>,
     ) -> Reply<'env, bool> {
-        let (attempts, transaction) = (self.0.clone(), transaction.0.clone());
+        let attempts = self.0.clone();
+        let transaction = transaction.0.clone();
         run(env, abort, async move { attempts.end(&transaction, has_failed).await })
     }
 
@@ -47,7 +48,8 @@ impl Attempts {
         result: Option<String>,
         abort: Option<&Abort>,
     ) -> Reply<'env, (bool, Option<String>)> {
-        let (attempts, transaction) = (self.0.clone(), transaction.0.clone());
+        let attempts = self.0.clone();
+        let transaction = transaction.0.clone();
         let request = request.to_vec();
         run(env, abort, async move { attempts.end_once(&transaction, &request, result).await })
     }
@@ -73,7 +75,8 @@ impl Transaction {
         key: Buffer,
         abort: Option<&Abort>,
     ) -> Reply<'env, Option<Buffer>> {
-        let (transaction, key) = (self.0.clone(), key.to_vec());
+        let transaction = self.0.clone();
+        let key = key.to_vec();
         run(env, abort, async move {
             Ok(transaction.get(key).await?.map(|value| value.as_bytes().into()))
         })
@@ -87,7 +90,8 @@ impl Transaction {
         limit: Option<u32>,
         abort: Option<&Abort>,
     ) -> Reply<'env, Vec<Pair>> {
-        let (transaction, range) = (self.0.clone(), range.convert());
+        let transaction = self.0.clone();
+        let range = range.convert();
         run(env, abort, async move {
             let found = transaction.scan(range, limit.map(|limit| limit as usize)).await?;
             let pair = |(key, value): (Key, Value)| Pair {

@@ -238,7 +238,8 @@ impl Client {
     }
 
     fn subscribe(&self, target: Target<'_>, cross_shard: bool, event_loop: Loop<'_, '_>) -> Reply {
-        let (mut call, connection) = (invocation(target)?, self.0.get()?.clone());
+        let mut call = invocation(target)?;
+        let connection = self.0.get()?.clone();
         run(event_loop, async move {
             let stream = shared(Stream::subscribe(connection, &mut call, cross_shard));
             Ok(plain(Subscription { stream, call: Arc::new(call) }))
@@ -318,7 +319,8 @@ struct Subscription {
 impl Subscription {
     /// Returns the next result in a tuple, or `None` once the subscription is closed.
     fn recv(&self, received: u64, event_loop: Loop<'_, '_>) -> Reply {
-        let (stream, call) = (self.stream.get()?.clone(), self.call.clone());
+        let stream = self.stream.get()?.clone();
+        let call = self.call.clone();
         run(event_loop, async move {
             let next = stream.next_result(received).await?;
             Ok(defer(move |py| match next {

@@ -31,7 +31,8 @@ pub fn record<'py>(py: Python<'py>, record: &Record) -> PyResult<Bound<'py, PyAn
 
 fn image<'py>(py: Python<'py>, image: &Image) -> PyResult<Bound<'py, PyAny>> {
     let value = image.value.as_ref().map(|value| PyBytes::new(py, value.as_bytes()));
-    let (version, created) = (image.version.get(), image.create_revision.get());
+    let version = image.version.get();
+    let created = image.create_revision.get();
     instance(
         py,
         "Record",
@@ -56,7 +57,8 @@ pub fn change_set(py: Python<'_>, set: &ChangeSet) -> PyResult<Py<PyAny>> {
         instance(py, "Change", (key, side(&change.before)?, side(&change.after)?))
     };
     let changes = set.changes.iter().map(change).collect::<PyResult<Vec<_>>>()?;
-    let (shard, revision) = (set.shard.get(), set.revision.get());
+    let shard = set.shard.get();
+    let revision = set.revision.get();
     let object =
         instance(py, "ChangeSet", (shard, revision, set.time.get(), PyList::new(py, changes)?))?;
     Ok(object.unbind())
@@ -90,7 +92,8 @@ pub fn datum(py: Python<'_>, value: Datum) -> PyResult<Py<PyAny>> {
 /// Creates a `RowChange`.
 pub fn row_change(py: Python<'_>, change: RowChange) -> PyResult<Py<PyAny>> {
     let RowChange { key, shard, revision, before, after, .. } = change;
-    let (before, after) = (datum(py, Datum::row(before))?, datum(py, Datum::row(after))?);
+    let before = datum(py, Datum::row(before))?;
+    let after = datum(py, Datum::row(after))?;
     let fields = (key.as_bytes(), shard.get(), revision.get(), before, after);
     Ok(instance(py, "RowChange", fields)?.unbind())
 }
@@ -124,8 +127,10 @@ pub fn dry_run<'py>(
 /// Creates a `Timer`.
 pub fn timer<'py>(py: Python<'py>, timer: &Timer) -> PyResult<Bound<'py, PyAny>> {
     let Timer { call, state, due, every_ms, runs, last, .. } = timer;
-    let (component, name) = (call.component.to_string(), call.key.as_bytes());
-    let (state, error) = (state.as_str(), last.as_ref().and_then(|last| last.error()));
+    let component = call.component.to_string();
+    let name = call.key.as_bytes();
+    let state = state.as_str();
+    let error = last.as_ref().and_then(|last| last.error());
     let fields = (component, name, &*call.function, state, due.get(), *every_ms, *runs, error);
     instance(py, "Timer", fields)
 }

@@ -265,7 +265,8 @@ impl Completions {
     fn begin(this: &Bound<'_, Completions>, threads: &Handle, work: Work) -> Reply {
         let py = this.py();
         let future = this.get().event_loop.call_method0(py, "create_future")?;
-        let (this, task_future) = (this.clone().unbind(), future.clone_ref(py));
+        let this = this.clone().unbind();
+        let task_future = future.clone_ref(py);
         let task = threads.spawn(async move {
             let result = work.await;
             let is_first = {

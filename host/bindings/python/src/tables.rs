@@ -29,7 +29,8 @@ type Selection<'py> = (Option<String>, Objects<'py>, Objects<'py>);
 #[pymethods]
 impl Table {
     fn get(&self, key: Objects<'_>, at: At, event_loop: Loop<'_, '_>) -> Reply {
-        let (table, key) = (self.0.get()?.clone(), scalars(key)?);
+        let table = self.0.get()?.clone();
+        let key = scalars(key)?;
         run(event_loop, async move {
             let row = table.get(key, to_read_at(at)?).await?;
             Ok(defer(move |py| datum(py, row)))
@@ -44,7 +45,8 @@ impl Table {
         at: At,
         event_loop: Loop<'_, '_>,
     ) -> Reply {
-        let (table, mut query) = (self.0.get()?.clone(), to_query(selection)?);
+        let table = self.0.get()?.clone();
+        let mut query = to_query(selection)?;
         (query.limit, query.reverse) = (limit, reverse);
         run(
             event_loop,
@@ -53,7 +55,8 @@ impl Table {
     }
 
     fn total(&self, selection: Selection<'_>, at: At, event_loop: Loop<'_, '_>) -> Reply {
-        let (table, query) = (self.0.get()?.clone(), to_query(selection)?);
+        let table = self.0.get()?.clone();
+        let query = to_query(selection)?;
         run(event_loop, async move {
             let total = table.total(query, to_read_at(at)?).await?;
             Ok(defer(move |py| Ok(instance(py, "Total", (total.count, total.sum))?.unbind())))
@@ -66,7 +69,8 @@ impl Table {
         start: Option<String>,
         event_loop: Loop<'_, '_>,
     ) -> Reply {
-        let (table, query) = (self.0.get()?.clone(), to_query(selection)?);
+        let table = self.0.get()?.clone();
+        let query = to_query(selection)?;
         run(event_loop, async move { Ok(plain(Feed(shared(table.watch(query, start).await?)))) })
     }
 }

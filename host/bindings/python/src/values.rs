@@ -30,7 +30,8 @@ type Object<'py> = Bound<'py, PyAny>;
 
 /// Converts Python objects to function arguments according to the function's signature.
 pub fn arguments(signature: &FunctionSignature, given: &Bound<'_, PyTuple>) -> PyResult<Vec<Val>> {
-    let (expected, found) = (signature.params.len(), given.len());
+    let expected = signature.params.len();
+    let found = given.len();
     if expected != found {
         return Err(PyTypeError::new_err(format!(
             "{signature}: expected {expected} arguments, got {found}"

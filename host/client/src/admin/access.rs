@@ -108,12 +108,12 @@ impl Admin<'_> {
     /// `NotFound` for an unknown role or principal; `FailedPrecondition` if the change is not
     /// allowed.
     pub async fn change_access(self, change: AccessChange) -> Result<Vec<NodeId>, Error> {
-        let (_, silent) = self
+        let (_, unresponsive) = self
             .client
             .link()
             .send_to_any(CHANGE_TIMEOUT, change)
             .await
             .map_err(Error::in_reconfiguration)?;
-        Ok(silent)
+        Ok(unresponsive)
     }
 }

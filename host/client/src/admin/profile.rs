@@ -38,7 +38,8 @@ impl Profiles {
 impl Admin<'_> {
     /// Returns the active and supported profiles of responding nodes. Fails if none responds.
     pub async fn profiles(self) -> Result<Profiles, Error> {
-        let (mut nodes, mut failed) = (vec![], None);
+        let mut nodes = vec![];
+        let mut failed = None;
         for (_, status) in self.status().await {
             match status {
                 Ok(status) => nodes.push(status),
@@ -71,8 +72,8 @@ impl Admin<'_> {
         // Send the request to every node: a node can raise the cluster only to a version that it
         // supports, and the node with the newest binary might not lead any shard.
         let again = request::SwitchProfile { shard: ShardId::new(0), profile };
-        for (_, answer) in self.send_to_all_nodes(again).await {
-            if let Err(error) = answer
+        for (_, response) in self.send_to_all_nodes(again).await {
+            if let Err(error) = response
                 && error.kind() == ErrorKind::InvalidArgument
             {
                 return Err(error.partial_if(true));

@@ -201,18 +201,20 @@ impl Admin<'_> {
         address: &PeerAddr,
         report: impl Fn(u64, u64),
     ) -> Result<StateHash, VerificationError> {
-        let (request, limit) = (request::Verified { shard, index }, self.client.link().timeout());
-        let (mut before, mut since) = (None, Instant::now());
+        let request = request::Verified { shard, index };
+        let limit = self.client.link().timeout();
+        let mut before = None;
+        let mut since = Instant::now();
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-        let mut is_silent = false;
+        let mut is_unresponsive = false;
         loop {
             let found = match self.client.link().send_to_node(address, request.clone()).await {
                 Ok(found) => Some(found),
 
-                Err(error) if is_silent => return Err(not_reached(error)),
+                Err(error) if is_unresponsive => return Err(not_reached(error)),
                 Err(_) => None,
             };
-            is_silent = found.is_none();
+            is_unresponsive = found.is_none();
             match found {
                 Some(Verification::Done(hash)) => {
                     report(hash.keys, hash.keys);

@@ -57,7 +57,8 @@ impl Client {
         key: impl AsRef<[u8]>,
         retention: Duration,
     ) -> Result<Client, Error> {
-        let (min, max) = (IDEMPOTENCY_RETENTION_MS_MIN, IDEMPOTENCY_RETENTION_MS_MAX);
+        let min = IDEMPOTENCY_RETENTION_MS_MIN;
+        let max = IDEMPOTENCY_RETENTION_MS_MAX;
         let ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
         if !(min..=max).contains(&ms) {
             let message = format!("retention is {ms} ms; the valid range is {min} to {max}");
@@ -115,7 +116,8 @@ impl Client {
         arguments: Fingerprint,
         result: Bytes,
     ) -> Result<(Outcome, Bytes, RequestId), Error> {
-        let (bytes, limit) = (result.len(), IDEMPOTENCY_RESULT_BYTES_MAX);
+        let bytes = result.len();
+        let limit = IDEMPOTENCY_RESULT_BYTES_MAX;
         if bytes > limit {
             return Err(Error::invalid(format!("result is {bytes} bytes; the limit is {limit}")));
         }
@@ -166,7 +168,9 @@ impl Client {
 
     async fn submit_claim(&self, claim: Claim, work: Work) -> Result<(Outcome, RequestId), Error> {
         let Work { shard, command, cross_shard } = work;
-        let (request, claim, command) = (RequestId::default(), claim.into(), command.into());
+        let request = RequestId::default();
+        let claim = claim.into();
+        let command = command.into();
         let mut request = Request::Idempotent { shard, request, claim, command, cross_shard };
         self.submit_in_session(shard, Duration::ZERO, &mut request).await
     }

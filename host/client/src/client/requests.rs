@@ -133,7 +133,7 @@ impl Client {
                         return Err(Error::unknown("session expired during the request"));
                     }
                 }
-                Outcome::Refused(Refusal::SequenceForgotten) => {
+                Outcome::Refused(Refusal::SequenceExpired) => {
                     return Err(Error::unknown("request is older than the deduplication window"));
                 }
                 // The session does not record these refusals, so an earlier attempt may still be

@@ -35,7 +35,7 @@ impl Routes {
         edit(self.write().entry(component.into()).or_default().entry(function.into()).or_default());
     }
 
-    pub(crate) fn forget(&self, component: &str) {
+    pub(crate) fn evict(&self, component: &str) {
         self.write().remove(component);
     }
 

@@ -56,7 +56,8 @@ impl Admin<'_> {
     /// there may be millions of them.
     pub(super) async fn cursors(self) -> Result<Vec<Item>, Error> {
         let first = || ScanOptions::default().limit(1);
-        let (mut rest, mut cursors) = (KeyRange::prefix(TAG), vec![]);
+        let mut rest = KeyRange::prefix(TAG);
+        let mut cursors = vec![];
         while let Some(item) = self.client.scan_all(rest.clone(), first()).await?.pop() {
             rest = rest.beyond(&item.key, false);
             let key = item.key.as_bytes();
@@ -79,13 +80,14 @@ impl PausedConsumer {
     pub async fn missed(&self, client: &Client, mut found: impl FnMut(Key)) -> Result<(), Error> {
         let open = |token: &WatchToken| token.clone().open(token.cluster()).map_err(Error::from);
         let ((range, reported), (_, start)) = (open(&self.position)?, open(&self.start)?);
-        let (reported, start) = (BTreeMap::from_iter(reported), BTreeMap::from_iter(start));
+        let reported = BTreeMap::from_iter(reported);
+        let start = BTreeMap::from_iter(start);
         let options = ScanOptions::default().keys_only(true);
         let mut scan = client.scan(range, options).await?;
         while let Some(items) = scan.next_page().await? {
             for Item { key, record } in items {
-                let (shard, written) =
-                    (client.router().shard(key.as_bytes()), Some(&record.mod_revision));
+                let shard = client.router().shard(key.as_bytes());
+                let written = Some(&record.mod_revision);
                 if reported.get(&shard) < written
                     && written <= start.get(&shard)
                     && !is_consumer_key(key.as_bytes())

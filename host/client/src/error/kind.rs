@@ -83,7 +83,7 @@ impl ErrorKind {
     pub(super) fn of_refusal(refusal: &Refusal) -> Self {
         use Refusal::*;
         match refusal {
-            SessionUnknown | SequenceForgotten => Self::OutcomeUnknown,
+            SessionUnknown | SequenceExpired => Self::OutcomeUnknown,
             WrongShard { .. }
             | TransactionTooLarge { .. }
             | ReadsTooLarge { .. }

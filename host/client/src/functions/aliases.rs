@@ -69,7 +69,8 @@ impl Functions<'_> {
         component: ComponentHash,
         percent: Option<u8>,
     ) -> Result<(), Error> {
-        let (name, source) = (to_name(name)?, Some(to_name(source)?));
+        let name = to_name(name)?;
+        let source = Some(to_name(source)?);
         let command = match percent {
             Some(percent) => Command::Canary { name, canary: Some((component, percent)), source },
             None => Command::Point { name, component, source },
@@ -79,19 +80,19 @@ impl Functions<'_> {
 
     /// Proposes an alias change on every shard.
     async fn update_alias(self, command: &Command) -> Result<(), Error> {
-        let pointed = self.client.update_all_shards(|shard| async move {
+        let updated = self.client.update_all_shards(|shard| async move {
             match self.client.must_propose(shard, command).await? {
-                Outcome::Pointed => Ok(()),
+                Outcome::AliasSet => Ok(()),
                 _ => Err(Error::bad_outcome()),
             }
         });
         let (name, component, is_canary) = match command {
             Command::Point { name, component, .. } => (name, component, false),
             Command::Canary { name, canary: Some((component, _)), .. } => (name, component, true),
-            _ => return pointed.await.map(drop),
+            _ => return updated.await.map(drop),
         };
         let schemas = self.schemas(*component).await?;
-        self.deploy(name.as_str(), schemas, is_canary, pointed).await.map(drop)
+        self.deploy(name.as_str(), schemas, is_canary, updated).await.map(drop)
     }
 
     /// Returns a component's tables, or none if it is unknown or inaccessible. Deploying it then
@@ -119,7 +120,7 @@ impl Functions<'_> {
         let Some(tables) = self.tables else { return activate.await };
         let migrating = tables.prepare(alias, schemas, is_canary).boxed().await?;
         let activated = activate.await?;
-        self.client.routes().forget(alias);
+        self.client.routes().evict(alias);
         let migrated = tables.register(alias, &migrating).boxed().await;
         migrated.map_err(|error| error.context("the component is active").partial_if(true))?;
         Ok(activated)

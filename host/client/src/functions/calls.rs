@@ -231,12 +231,14 @@ impl Client {
     }
 
     pub(super) fn to_query(&self, call: Call) -> Query {
-        let (shard, consistency) = (self.router().shard(call.key.as_bytes()), Default::default());
+        let shard = self.router().shard(call.key.as_bytes());
+        let consistency = Default::default();
         Query { shard, call, consistency, dry_run: false, cross_shard: false }
     }
 
     async fn run_query(&self, mut query: Query, at: ReadAt) -> Result<CoreQueryReply, Error> {
-        let (shard, mut wait) = (query.shard, None);
+        let shard = query.shard;
+        let mut wait = None;
         loop {
             let consistency = if query.cross_shard { ReadAt::Latest } else { at }.consistency();
             let attempt = Query { consistency, ..query.clone() };
@@ -319,7 +321,8 @@ pub(crate) fn to_call(
     args: &[Val],
     reads: Vec<Read>,
 ) -> Result<Call, Error> {
-    let (key, function) = (to_key(key)?, function.into());
+    let key = to_key(key)?;
+    let function = function.into();
     let args = encode_vals(args)?;
     Ok(Call { key, component, function, args, reads, scope: Default::default() })
 }

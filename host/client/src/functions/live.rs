@@ -74,7 +74,8 @@ impl Invocation {
             Ok(args) => encode(&(component, function, args, key, cross_shard)),
             Err(error) => return Subscription(stream::iter([Err(error.into())]).boxed()),
         };
-        let (client, invocation) = (client.clone(), self.clone());
+        let client = client.clone();
+        let invocation = self.clone();
         let join = async move {
             let subscriber = client.feeds().clone().join(key, |feed| {
                 tokio::spawn(Poller { client, invocation, feed, cursor: None, joins: 0 }.run())
@@ -158,7 +159,9 @@ impl Poller {
         &mut self,
         query: &mut Query,
     ) -> Result<Option<Result<LiveUpdate, Error>>, Error> {
-        let (seen, joins, feed) = (self.cursor, self.joins, self.feed.clone());
+        let seen = self.cursor;
+        let joins = self.joins;
+        let feed = self.feed.clone();
         // On an embedded node, a suspended poll could hold a lock that a refresh needs.
         let (task, mut pending) = poll(self.client.clone(), query.clone(), seen).remote_handle();
         tokio::spawn(task);
@@ -177,7 +180,8 @@ impl Poller {
     /// Publishes a result that reflects every write acknowledged so far.
     async fn refresh(&mut self, query: &mut Query) -> Result<(), Error> {
         self.joins = self.feed.joins();
-        let (begun, mut schema_wait) = (Instant::now(), None);
+        let started = Instant::now();
+        let mut schema_wait = None;
         loop {
             let request = Subscribe { query: query.clone(), seen: None, wait_ms: 0 };
             let send = self.client.send(query.shard, request);
@@ -185,7 +189,7 @@ impl Poller {
             let LiveUpdate { cursor, reply, .. } = *update.map_err(|it| it.about(query.shard))?;
             let reply = reply.ok_or_else(Error::protocol)?;
             if let Some(next) = self.reroute(query, &reply.outcome).filter(|next| next != query)
-                && begun.elapsed() < self.client.link().timeout()
+                && started.elapsed() < self.client.link().timeout()
             {
                 *query = next;
             } else if !self.client.wait_for_schema(&reply.outcome, &mut schema_wait).await {
@@ -223,7 +227,8 @@ impl Poller {
 async fn poll(client: Client, query: Query, seen: Option<LiveCursor>) -> Result<LiveUpdate, Error> {
     let longest = Duration::from_millis(CHANGES_WAIT_MS_MAX.into());
     let wait = longest.min(client.link().attempt_timeout() * WAIT_ATTEMPTS);
-    let (shard, seen) = (query.shard, seen.map(Box::new));
+    let shard = query.shard;
+    let seen = seen.map(Box::new);
     let send = |wait: Duration| {
         let request = Subscribe { query, seen, wait_ms: wait.as_millis() as u32 };
         client.link().long_poll(shard, wait, request)

@@ -80,8 +80,8 @@ impl Client {
             return Ok(route);
         }
         let limit = self.link().timeout();
-        let turn = timeout(limit, self.routes().fetching.lock()).await;
-        let _turn = turn.map_err(|_| Error::timed_out(limit, "cannot describe the component"))?;
+        let permit = timeout(limit, self.routes().fetching.lock()).await;
+        let _turn = permit.map_err(|_| Error::timed_out(limit, "cannot describe the component"))?;
         if let Some(route) = cached() {
             return Ok(route);
         }
@@ -126,7 +126,8 @@ impl Route {
 impl Invocation {
     /// Creates an invocation that follows the function's declaration.
     pub fn new(component: &str, function: &str, args: impl Into<Vec<Val>>) -> Self {
-        let (component, function) = (component.into(), function.into());
+        let component = component.into();
+        let function = function.into();
         Self { component, function, args: args.into(), ..Self::default() }
     }
 
@@ -197,7 +198,7 @@ impl Invocation {
             };
             // These errors can mean that the function has become read-only or single-shard.
             let next = if is_denied(&error) || error.fault() == Some(&GuestFault::RevisionUnknown) {
-                client.routes().forget(component);
+                client.routes().evict(component);
                 client.route(component, function, args).await.ok()
             } else {
                 client.reroute(component, function, args, &error)

@@ -68,7 +68,9 @@ impl Functions<'_> {
         let hash = ComponentHash::of(&bytes);
         let size = bytes.len() as u64;
         let total = size * self.client.router().all().count() as u64;
-        let (name, bytes, progress) = (&name, &bytes, &progress);
+        let name = &name;
+        let bytes = &bytes;
+        let progress = &progress;
         // Concurrent uploads would only compete for bandwidth and for the compiler.
         let uploaded = update_shards(self.client.router().all().collect(), 1, |shard| async move {
             let before = size * u64::from(shard.get());
@@ -109,7 +111,7 @@ impl Functions<'_> {
     ) -> Result<(), Error> {
         let point = Command::Point { name: name.clone(), component, source: None };
         match self.client.propose(shard, &point).await? {
-            Outcome::Pointed => return Ok(()),
+            Outcome::AliasSet => return Ok(()),
             Outcome::Refused(Refusal::ComponentUnknown) => {}
             Outcome::Refused(refusal) => return Err(refusal.into()),
             _ => return Err(Error::bad_outcome()),
@@ -120,7 +122,7 @@ impl Functions<'_> {
             let finish = Command::FinishUpload { name: name.clone(), component };
             match self.client.propose(shard, &finish).await? {
                 Outcome::Uploaded { component: uploaded } if uploaded == component => return Ok(()),
-                Outcome::Pointed => return Ok(()),
+                Outcome::AliasSet => return Ok(()),
                 // The parts expired during the upload.
                 Outcome::Refused(Refusal::UploadIncomplete) if restarts < RESTARTS_MAX => {}
                 Outcome::Refused(refusal) => return Err(refusal.into()),
@@ -139,7 +141,8 @@ impl Functions<'_> {
         sent: impl Fn(u64),
     ) -> Result<(), Error> {
         let total = bytes.len() as u64;
-        let (mut offset, mut restarts) = (0, 0);
+        let mut offset = 0;
+        let mut restarts = 0;
         while offset < total {
             let start = offset as usize;
             let end = bytes.len().min(start + UPLOAD_PART_BYTES_MAX);

@@ -45,7 +45,8 @@ impl Link {
         count: usize,
         limit: AttemptLimit,
     ) -> Result<Vec<Response>, Attempt> {
-        let (deadline, sent) = (limit.deadline(body.len()), Instant::now());
+        let deadline = limit.deadline(body.len());
+        let sent = Instant::now();
         let mut reply = self.transport.request(node, Purpose::Client, body, deadline);
         let reply = match timeout(POLL_DELAY, &mut reply).await {
             Ok(reply) => reply,
@@ -79,14 +80,14 @@ impl Link {
                 reply = reply => reply,
                 () = self.leader_changed(shard, node, sent) => {
                     let text = format!("{} is unresponsive and is no longer the leader", node.addr);
-                    return Err(Attempt::Ambiguous { why: silent(text) });
+                    return Err(Attempt::Ambiguous { reason: unreported(text) });
                 }
             },
             _ => reply.await,
         };
         reply.map_err(|_| {
             let text = format!("the connection to {} is slow; use a longer timeout", node.addr);
-            Attempt::Ambiguous { why: silent(text) }
+            Attempt::Ambiguous { reason: unreported(text) }
         })
     }
 
@@ -95,28 +96,31 @@ impl Link {
         let Response::Error(refused) = response else { return Attempt::Done(response) };
         match refused {
             ErrorReply::Deferred => {
-                Attempt::Retry { pause: false, why: silent(refused.to_string()) }
+                Attempt::Retry { pause: false, reason: unreported(refused.to_string()) }
             }
             ErrorReply::NotLeader { ref leader } => {
-                let why = Reason { is_reported: leader.is_none(), text: refused.to_string() };
+                let reason = Reason { is_reported: leader.is_none(), text: refused.to_string() };
                 let leader = leader.as_ref().and_then(|(_, address)| address.parse().ok());
-                Attempt::Retry { pause: !self.table().record_redirect(target, node, leader), why }
+                Attempt::Retry {
+                    pause: !self.table().record_redirect(target, node, leader),
+                    reason,
+                }
             }
             // The next attempt goes to one of the replicas in that node's map.
             ErrorReply::NotHere { epoch, ref replicas } => {
-                self.table().forget(target, node);
+                self.table().evict(target, node);
                 let replicas = replicas.iter().filter_map(|(_, address)| address.parse().ok());
                 let record = |shard| self.table().record_replicas(shard, epoch, replicas.collect());
                 let is_new = target.shard().is_some_and(record);
-                Attempt::Retry { pause: !is_new, why: silent(refused.to_string()) }
+                Attempt::Retry { pause: !is_new, reason: unreported(refused.to_string()) }
             }
             ErrorReply::OutcomeUnknown => {
-                self.table().forget(target, node);
-                Attempt::Ambiguous { why: reported(&ErrorReply::OutcomeUnknown) }
+                self.table().evict(target, node);
+                Attempt::Ambiguous { reason: reported(&ErrorReply::OutcomeUnknown) }
             }
             ErrorReply::Unavailable { .. } | ErrorReply::Failed { .. } => {
-                self.table().forget(target, node);
-                Attempt::Retry { pause: true, why: reported(&refused) }
+                self.table().evict(target, node);
+                Attempt::Retry { pause: true, reason: reported(&refused) }
             }
             ErrorReply::OverBudget { wait_ms } => {
                 Attempt::Throttled { wait: Duration::from_millis(wait_ms), refused }
@@ -139,13 +143,13 @@ impl Link {
         match error {
             NetError::TooLarge { .. } => Attempt::Fail(Error::invalid(text)),
             NetError::Panicked => Attempt::Fail(Error::new(ErrorKind::Unavailable, text)),
-            error if error.is_ambiguous() => Attempt::Ambiguous { why: silent(text) },
-            _ => Attempt::Retry { pause: true, why: silent(text) },
+            error if error.is_ambiguous() => Attempt::Ambiguous { reason: unreported(text) },
+            _ => Attempt::Retry { pause: true, reason: unreported(text) },
         }
     }
 }
 
 /// Creates a failure reason that carries no information about the shard's state.
-fn silent(text: String) -> Reason {
+fn unreported(text: String) -> Reason {
     Reason { text, is_reported: false }
 }

@@ -107,8 +107,10 @@ impl Link {
         let mut body = begin(self.latest_time(), self.layout());
         body.reserve(encoded.len());
         callers.iter().for_each(|(_, at)| body.extend_from_slice(&encoded[at.clone()]));
-        let (target, count) = (Target::Leader(shard), callers.len());
-        let (node, sent) = (self.choose(target, &mut vec![]), Instant::now());
+        let target = Target::Leader(shard);
+        let count = callers.len();
+        let node = self.choose(target, &mut vec![]);
+        let sent = Instant::now();
         let all_canceled = async {
             for (caller, _) in &mut callers {
                 caller.closed().await;

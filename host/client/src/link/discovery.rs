@@ -38,7 +38,8 @@ pub struct EarlyReplies(FuturesUnordered<JoinHandle<Option<Bytes>>>);
 impl Link {
     /// Sends a read to the nodes that discovery will contact at once.
     pub fn send_early(&self, request: &Request) -> EarlyReplies {
-        let (nodes, body) = (self.table().nodes_from_current(), self.encode(request));
+        let nodes = self.table().nodes_from_current();
+        let body = self.encode(request);
         let send = |node| {
             let reply = self.transport.request(node, Purpose::Client, body.clone(), self.attempt);
             tokio::spawn(async { reply.await.ok() })
@@ -108,7 +109,8 @@ impl Link {
     /// Asks each node in turn until one is available. During a rolling replacement, the last known
     /// node may be gone before the next [`SYNC_INTERVAL`] ends.
     async fn fetch_map(&self) -> Result<(), Error> {
-        let (nodes, mut result) = (self.table().nodes_from_current(), Ok(()));
+        let nodes = self.table().nodes_from_current();
+        let mut result = Ok(());
         for node in nodes {
             match self.send_to_node(&node, request::Cluster).await {
                 Ok(info) => {
@@ -116,7 +118,7 @@ impl Link {
                     return Ok(());
                 }
                 Err(error) => {
-                    self.table().forget(Target::AnyNode, &node);
+                    self.table().evict(Target::AnyNode, &node);
                     if error.kind() != ErrorKind::Unavailable || self.is_closed() {
                         return Err(error);
                     }
@@ -143,9 +145,10 @@ impl Link {
             (*node, self.attempt(Target::AnyNode, node, body, limit).await)
         };
         let mut requests: FuturesUnordered<_> = (0..).zip(nodes).map(send).collect();
-        let (mut failed, mut last) = (None, String::new());
-        while let Some((node, answer)) = requests.next().await {
-            match answer {
+        let mut failed = None;
+        let mut last = String::new();
+        while let Some((node, response)) = requests.next().await {
+            match response {
                 Attempt::Done(Response::Cluster(info)) => {
                     let mut table = self.table();
                     table.learn(&info);
@@ -157,8 +160,8 @@ impl Link {
                 Attempt::Denied(reason) => failed = Some(Error::denied(&reason)),
                 Attempt::Fail(error) => failed = Some(error),
                 Attempt::Throttled { refused, .. } => failed = Some(refused.into()),
-                Attempt::Retry { why, .. } | Attempt::Ambiguous { why } => {
-                    last = why.text;
+                Attempt::Retry { reason, .. } | Attempt::Ambiguous { reason } => {
+                    last = reason.text;
                 }
             }
         }

@@ -26,13 +26,13 @@ use super::Link;
 
 /// How long a leader must send no packets before the client suspects that it has failed. This is
 /// less than the duration of the shortest election.
-const SILENT_AFTER: Duration = Duration::from_millis(500);
-const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() < SILENT_AFTER.as_millis());
-/// Number of round trips added to [`SILENT_AFTER`], because packets from a distant or overloaded
+const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(500);
+const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() < UNRESPONSIVE_AFTER.as_millis());
+/// Number of round trips added to [`UNRESPONSIVE_AFTER`], because packets from a distant or overloaded
 /// leader arrive late. If clients wrongly suspect the leader, they connect to all other nodes, and
 /// the handshakes overload those nodes too. At round-trip times of 125 ms or more, the connection
 /// timeout detects a dead leader first.
-const SILENT_ROUND_TRIPS: u32 = 8;
+const UNRESPONSIVE_ROUND_TRIPS: u32 = 8;
 /// The interval between packet checks, and the initial leader polling interval, which doubles up to
 /// [`POLL_INTERVAL_MAX`].
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,26 +44,28 @@ pub(super) const POLL_DELAY: Duration = Duration::from_millis(250);
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Link {
-    /// Returns once a node other than `leader` leads `shard`. `heard` is when the leader was last
+    /// Returns once a node other than `leader` leads `shard`. `last_contact` is when the leader was last
     /// known to be alive.
     pub(super) async fn leader_changed(
         &self,
         shard: ShardId,
         leader: &PeerAddr,
-        mut heard: Instant,
+        mut last_contact: Instant,
     ) {
         let packets = || self.transport.packets_from(leader, Purpose::Client);
-        let (mut before, mut backoff) = (packets(), Backoff::new(POLL_INTERVAL, POLL_INTERVAL_MAX));
+        let mut before = packets();
+        let mut backoff = Backoff::new(POLL_INTERVAL, POLL_INTERVAL_MAX);
         loop {
             let now = packets();
             if now != before {
-                (heard, before) = (Instant::now(), now);
+                (last_contact, before) = (Instant::now(), now);
             }
             let round_trip = self.transport.round_trip(leader, Purpose::Client);
-            let is_silent = heard.elapsed() >= SILENT_AFTER + round_trip * SILENT_ROUND_TRIPS;
-            let is_replaced = || is_silent && self.table().has_other_leader(shard, leader);
+            let is_unresponsive = last_contact.elapsed()
+                >= UNRESPONSIVE_AFTER + round_trip * UNRESPONSIVE_ROUND_TRIPS;
+            let is_replaced = || is_unresponsive && self.table().has_other_leader(shard, leader);
             let mut pause = POLL_INTERVAL;
-            if is_silent
+            if is_unresponsive
                 && !is_replaced()
                 && let Ok(_guard) = self.leader_lookup.try_lock()
             {
@@ -121,7 +123,7 @@ mod tests {
 
     const SHARD: ShardId = ShardId::new(0);
     const ELECTED_AFTER: Duration = Duration::from_millis(800);
-    const ANSWERS_AFTER: Duration = Duration::from_secs(3);
+    const RESPONDS_AFTER: Duration = Duration::from_secs(3);
 
     /// A test cluster of two nodes. The first is a slow or dead leader, and the second takes over
     /// after a delay.
@@ -134,7 +136,8 @@ mod tests {
     }
 
     fn info(node: u64, leader: u64) -> Bytes {
-        let (last_node, nodes) = (NodeId::new(2), BTreeMap::new());
+        let last_node = NodeId::new(2);
+        let nodes = BTreeMap::new();
         let message = Response::Cluster(ClusterInfo {
             cluster: 7,
             shards: 1,
@@ -164,11 +167,11 @@ mod tests {
                 let leader = if self.started.elapsed() < ELECTED_AFTER { 1 } else { 2 };
                 return Box::pin(async move { Ok(info(2, leader)) });
             }
-            let answers = !self.is_first_dead && after >= ANSWERS_AFTER;
+            let responses = !self.is_first_dead && after >= RESPONDS_AFTER;
             Box::pin(async move {
-                sleep(if answers { ANSWERS_AFTER } else { after }).await;
+                sleep(if responses { RESPONDS_AFTER } else { after }).await;
                 let late = NetError::Deadline { peer, after, sent: true };
-                if answers { Ok(info(1, 1)) } else { Err(late) }
+                if responses { Ok(info(1, 1)) } else { Err(late) }
             })
         }
 
@@ -197,7 +200,8 @@ mod tests {
             let id = Secret::generate().public();
             PeerAddr { id, addr: SocketAddr::from(([127, 0, 0, 1], port)).into() }
         };
-        let (nodes, started) = ([node(1), node(2)], Instant::now());
+        let nodes = [node(1), node(2)];
+        let started = Instant::now();
         let second_polls = Mutex::new(0);
         let transport =
             Arc::new(TwoNodes { nodes, started, is_first_dead, round_trip, second_polls });
@@ -210,7 +214,7 @@ mod tests {
     async fn request_that_outlasts_the_attempt_timeout_is_answered() {
         let (_, transport) = link(false, Duration::ZERO, Duration::ZERO);
         let only_first = vec![transport.nodes[0]];
-        let link = Link::new(transport, only_first, ANSWERS_AFTER * 8, ANSWERS_AFTER / 100);
+        let link = Link::new(transport, only_first, RESPONDS_AFTER * 8, RESPONDS_AFTER / 100);
         let delivery =
             Arc::new(link).send_to_leader(SHARD, Duration::ZERO, &Request::Cluster).await.unwrap();
         assert!(delivery.repeated);
@@ -229,7 +233,7 @@ mod tests {
     async fn client_does_not_abandon_a_slow_leader() {
         for round_trip in [Duration::ZERO, Duration::from_millis(300)] {
             let (time, requests, repeated) = send(false, round_trip).await;
-            assert!(time >= ANSWERS_AFTER, "{time:?}");
+            assert!(time >= RESPONDS_AFTER, "{time:?}");
             assert_eq!((requests, repeated), (0, false), "{round_trip:?}");
         }
     }

@@ -55,7 +55,8 @@ impl Distances {
         if is_within(known.sampled, SAMPLE_INTERVAL) {
             return false;
         }
-        let (sample, now) = (measure(), Some(Instant::now()));
+        let sample = measure();
+        let now = Some(Instant::now());
         if sample.is_zero() {
             let is_due = !is_within(known.probed, RETRY_INTERVAL);
             known.round_trip = None;

@@ -64,7 +64,7 @@ pub struct RoutingTable {
     /// The node used for requests that any node can serve.
     current: PeerAddr,
     /// The index, modulo the node count, of the node to try if `current` fails.
-    turn: usize,
+    rotation: usize,
     distances: Distances,
 }
 
@@ -72,10 +72,20 @@ impl RoutingTable {
     /// Creates a table whose current node is chosen at random from `nodes`.
     pub fn new(nodes: Vec<PeerAddr>) -> Self {
         assert!(!nodes.is_empty(), "a client requires at least one node");
-        let turn = rand::random_range(0..nodes.len());
-        let current = nodes[turn % nodes.len()];
+        let rotation = rand::random_range(0..nodes.len());
+        let current = nodes[rotation % nodes.len()];
         let (replicas, leaders, failed, distances) = Default::default();
-        Self { epoch: 0, announced: 0, nodes, replicas, leaders, failed, current, turn, distances }
+        Self {
+            epoch: 0,
+            announced: 0,
+            nodes,
+            replicas,
+            leaders,
+            failed,
+            current,
+            rotation,
+            distances,
+        }
     }
 
     /// Returns the last known nodes.
@@ -133,7 +143,7 @@ impl RoutingTable {
         leader.unwrap_or_else(|| {
             // The client stays with one node as long as that node answers.
             let current = nodes.iter().position(|node| *node == self.current);
-            nodes[current.unwrap_or(self.turn) % nodes.len()]
+            nodes[current.unwrap_or(self.rotation) % nodes.len()]
         })
     }
 
@@ -194,7 +204,7 @@ impl RoutingTable {
     }
 
     /// Records that `node` responded but cannot serve the request.
-    pub fn forget(&mut self, target: Target, node: &PeerAddr) {
+    pub fn evict(&mut self, target: Target, node: &PeerAddr) {
         match target {
             // Leave the current node too. If it is partitioned, it would name this leader again.
             Target::Leader(shard) if self.leaders.get(&shard) == Some(node) => {
@@ -215,9 +225,9 @@ impl RoutingTable {
         if matches!(target, Target::Replica(_) | Target::Freshest(_)) {
             self.distances.avoid(node);
         }
-        self.turn = self.turn.wrapping_add(1);
+        self.rotation = self.rotation.wrapping_add(1);
         if self.current == *node {
-            self.current = self.nodes[self.turn % self.nodes.len()];
+            self.current = self.nodes[self.rotation % self.nodes.len()];
         }
     }
 
@@ -250,7 +260,7 @@ impl RoutingTable {
             // The redirect may point to the node that just failed.
             (Some(shard), Some(leader)) => self.leaders.insert(shard, leader) != Some(leader),
             _ => {
-                self.forget(target, node);
+                self.evict(target, node);
                 false
             }
         }
@@ -305,10 +315,10 @@ impl RoutingTable {
     /// Switches to the next node, preferring one that has not failed.
     pub fn rotate(&mut self) {
         let all = self.nodes.len();
-        let mut next = (1..=all).map(|ahead| self.turn.wrapping_add(ahead));
-        let answers = next.find(|turn| !self.is_cooling_down(&self.nodes[turn % all]));
-        self.turn = answers.unwrap_or(self.turn.wrapping_add(1));
-        self.current = self.nodes[self.turn % all];
+        let mut next = (1..=all).map(|ahead| self.rotation.wrapping_add(ahead));
+        let responses = next.find(|rotation| !self.is_cooling_down(&self.nodes[rotation % all]));
+        self.rotation = responses.unwrap_or(self.rotation.wrapping_add(1));
+        self.current = self.nodes[self.rotation % all];
     }
 
     fn is_cooling_down(&self, node: &PeerAddr) -> bool {

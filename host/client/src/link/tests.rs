@@ -44,7 +44,8 @@ impl Transport for Network {
         after: Duration,
     ) -> BoxFuture<Result<Bytes, NetError>> {
         self.sent.lock().push(port(to));
-        let (peer, time) = (*to, self.round_trip(to, purpose));
+        let peer = *to;
+        let time = self.round_trip(to, purpose);
         let is_late = time > after && !self.is_progressing.load(Ordering::Relaxed);
         let message = if self.failing.lock().contains(&port(to)) {
             Response::Error(ErrorReply::Unavailable { reason: "too stale".into() })
@@ -66,7 +67,8 @@ impl Transport for Network {
 }
 
 fn link(round_trips: &[u16]) -> (Arc<Link>, Arc<Network>) {
-    let (network, nodes) = (Arc::new(Network::default()), round_trips.iter().copied().map(node));
+    let network = Arc::new(Network::default());
+    let nodes = round_trips.iter().copied().map(node);
     (Link::new(network.clone(), nodes.collect(), TIMEOUT, TIMEOUT / 6).into(), network)
 }
 
@@ -113,7 +115,8 @@ async fn clients_spread_over_near_replicas_and_watch_the_leader_only_if_it_is_ne
 #[test]
 fn client_leaves_a_node_that_keeps_naming_a_former_leader() {
     let nodes @ [isolated, former, ..] = [1, 2, 3, 4, 5].map(node);
-    let (mut table, target) = (RoutingTable::new(nodes.into()), Target::Leader(SHARD));
+    let mut table = RoutingTable::new(nodes.into());
+    let target = Target::Leader(SHARD);
     table.prefer(&isolated);
     for _ in 0..10 {
         let asked = table.node_for(target);
@@ -134,10 +137,10 @@ async fn new_client_dials_up_to_five_distant_nodes_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn early_read_waits_for_neither_errors_nor_silent_nodes() {
-    let ((link, network), begun) = (link(&[80, 160, 60_000]), Instant::now());
+    let ((link, network), started) = (link(&[80, 160, 60_000]), Instant::now());
     network.failing.lock().push(80);
     assert!(link.first_success(link.send_early(&Request::Cluster)).await.is_some());
-    assert_eq!(begun.elapsed().as_millis(), 160);
+    assert_eq!(started.elapsed().as_millis(), 160);
 }
 
 #[tokio::test(start_paused = true)]
@@ -174,10 +177,11 @@ impl Transport for Replaced {
         _: Bytes,
         _: Duration,
     ) -> BoxFuture<Result<Bytes, NetError>> {
-        let (node, address) = (NodeId::new(2), self.0.to_string());
+        let node = NodeId::new(2);
+        let address = self.0.to_string();
         let message = if *to == self.0 {
-            let (placement, leaders) =
-                (Placement::initial([(node, address)], 1, 1).unwrap(), vec![]);
+            let placement = Placement::initial([(node, address)], 1, 1).unwrap();
+            let leaders = vec![];
             Response::Cluster(ClusterInfo {
                 cluster: 1,
                 shards: 1,

@@ -167,7 +167,8 @@ impl Source {
             consistency: at.consistency(),
             view: None,
         };
-        let (client, holder) = (client.clone(), self.holder);
+        let client = client.clone();
+        let holder = self.holder;
         self.fetch = Some(Fetch(tokio::spawn(async move {
             let Some(holder) = holder else {
                 let page = client.read_page(scan).await?.map_err(|_| Error::protocol())?;

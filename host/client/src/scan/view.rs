@@ -137,7 +137,8 @@ impl Holder {
     pub async fn page(self, client: &Client, scan: ScanRequest) -> Result<Page, Error> {
         let shard = scan.shard;
         let request = ScanRequest { view: Some(self.view), ..scan };
-        let (mut has_failed, started) = (false, Instant::now());
+        let mut has_failed = false;
+        let started = Instant::now();
         loop {
             let error = match client.link().send_to_node(&self.node, request.clone()).await {
                 Ok(page) => return page.map_err(|_| Error::protocol()),

@@ -39,7 +39,7 @@ impl Batch {
     }
 
     /// Discards a fetched key, so that the commit does not validate it.
-    pub fn forget(&mut self, key: &[u8]) {
+    pub fn evict(&mut self, key: &[u8]) {
         self.records.remove(key);
     }
 

@@ -67,7 +67,8 @@ impl Tables<'_> {
 
     /// Finds the names of tables with a skip scan, which reads one key per table.
     async fn names(self) -> Result<Vec<String>, Error> {
-        let (mut rest, mut names) = (KeyRange::prefix(TABLE_PREFIX), vec![]);
+        let mut rest = KeyRange::prefix(TABLE_PREFIX);
+        let mut names = vec![];
         let options = ScanOptions::default().keys_only(true).limit(1).at(COMMITTED);
         while let Some(item) = self.client.scan_all(rest.clone(), options).await?.pop() {
             let name = layout::split(item.key.as_bytes()).map(|(name, _)| name);

@@ -65,7 +65,8 @@ impl Tables<'_> {
     /// Returns the tables that active components and canaries declare, each with its alias. Omits
     /// the aliases that the client may not see.
     pub async fn declarations(self) -> Result<Vec<(Name, Schema)>, Error> {
-        let (functions, mut all) = (self.client.functions(), vec![]);
+        let functions = self.client.functions();
+        let mut all = vec![];
         let aliases = match functions.list().await {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => vec![],
             aliases => aliases?,
@@ -137,7 +138,9 @@ impl Tables<'_> {
         schemas: Vec<Schema>,
         is_canary: bool,
     ) -> Result<Vec<Schema>, Error> {
-        let (mut compatible, mut migrating, mut plans) = (vec![], vec![], vec![]);
+        let mut compatible = vec![];
+        let mut migrating = vec![];
+        let mut plans = vec![];
         for schema in schemas {
             let changes = self.plan(&schema).await?;
             let migrates = changes.contains(&Change::Migrate(schema.version));
@@ -254,7 +257,9 @@ impl Tables<'_> {
 
     /// Rewrites the rows that are older than `epoch`. Returns the error for any rejected rows.
     async fn backfill(self, table: &Descriptor, epoch: u64) -> Result<Option<Error>, Error> {
-        let (name, mut rows, mut lines) = (&table.name, 0, vec![]);
+        let name = &table.name;
+        let mut rows = 0;
+        let mut lines = vec![];
         let mut rest = Some(KeyRange::prefix(layout::prefix(name, ROWS)));
         while let Some(range) = rest.take().filter(|_| lines.len() < REJECTIONS_SHOWN) {
             let found = self.find(&range, &|stored| epoch_of(stored) < Some(epoch)).await?;

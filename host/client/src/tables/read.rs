@@ -326,7 +326,8 @@ impl Tables<'_> {
         selection: Selection,
         from: WatchFrom,
     ) -> Result<RowWatch, Error> {
-        let (table, is_all) = (self.describe(table).await?, selection.equal.is_empty());
+        let table = self.describe(table).await?;
+        let is_all = selection.equal.is_empty();
         let query = Query { selection, ..Query::rows([]) };
         let Resolved { range, prefix, .. } = Resolved::new(&table, &query, false)?;
         let options = WatchOptions::default().from(from).before(true);
@@ -336,8 +337,10 @@ impl Tables<'_> {
         if *watch.range() != range && !(is_all && is_rows) {
             return Err(Error::invalid("the token belongs to a watch on other rows"));
         }
-        let (declared, changes) = (self.declared.cloned(), VecDeque::new());
-        let (client, token) = (self.client.clone(), watch.token());
+        let declared = self.declared.cloned();
+        let changes = VecDeque::new();
+        let client = self.client.clone();
+        let token = watch.token();
         Ok(RowWatch { client, table, declared, watch, received: None, changes, token })
     }
 
@@ -402,8 +405,8 @@ impl RowWatch {
             };
             let mut decoded = VecDeque::new();
             for change in changes {
-                let (after, before) =
-                    (self.row(change.after).await?, self.row(change.before).await?);
+                let after = self.row(change.after).await?;
+                let before = self.row(change.before).await?;
                 let project = |row: Row| row.project(self.declared.as_ref());
                 let after = after.map(project).transpose()?;
                 let before = before.and_then(|row| project(row).ok());

@@ -82,7 +82,8 @@ impl Tables<'_> {
         mode: ImportMode,
     ) -> Result<Vec<(usize, TableError)>, Error> {
         let table = self.describe(table).await?;
-        let (mut tasks, mut rejections) = (vec![], vec![]);
+        let mut tasks = vec![];
+        let mut rejections = vec![];
         for (position, fields) in rows.into_iter().enumerate() {
             match Row::new(&table, fields.clone()).and_then(|row| layout::row_key(&row)) {
                 Ok(key) => tasks.push(Task { position, key, action: Action::Import(mode, fields) }),
@@ -147,7 +148,9 @@ impl ShardWriter<'_> {
     async fn run(&mut self) -> Result<(), Error> {
         use ErrorKind::{FunctionError, FunctionFault, InvalidArgument};
         let initial = || Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
-        let (mut size, mut backoff, mut progressed) = (STEP_ROWS, initial(), Instant::now());
+        let mut size = STEP_ROWS;
+        let mut backoff = initial();
+        let mut progressed = Instant::now();
         while self.done < self.tasks.len() {
             size = size.clamp(1, STEP_ROWS.min(self.tasks.len() - self.done));
             let tasks = &self.tasks[self.done..][..size];
@@ -177,7 +180,8 @@ impl ShardWriter<'_> {
     /// Writes rows in one transaction. Returns `None` if it conflicts or is too large.
     async fn step(&self, tasks: &[Task]) -> Result<Option<Rejections>, Error> {
         let name = &self.table.name;
-        let (mut batch, descriptor) = (Batch::default(), key_of(name, self.shard)?);
+        let mut batch = Batch::default();
+        let descriptor = key_of(name, self.shard)?;
         let mut keys: Vec<_> = tasks.iter().map(|task| task.key.clone()).collect();
         keys.push(descriptor.as_bytes().into());
         batch.fetch(self.tables, keys).await?;
@@ -210,7 +214,7 @@ impl ShardWriter<'_> {
         let (tasks, done): (Vec<_>, Vec<_>) = tasks.iter().partition(|task| {
             !matches!(task.action, Action::Refresh) || batch.stored(&task.key).is_some_and(is_old)
         });
-        done.iter().for_each(|task| batch.forget(&task.key));
+        done.iter().for_each(|task| batch.evict(&task.key));
         let work = |batch: &mut Batch| {
             let rejection = |Task { position, key, action }: &Task| {
                 let written = match action {
@@ -244,7 +248,8 @@ impl ShardWriter<'_> {
             return Ok(BTreeMap::new());
         }
         let input = Value::List(vec![table.name.clone().into(), Value::List(rows)]);
-        let (args, client) = ([Val::Bytes(input.encode().into())], self.tables.client);
+        let args = [Val::Bytes(input.encode().into())];
+        let client = self.tables.client;
         let reply =
             client.query(alias, &function.export, &tasks[0].key, &args, ReadAt::Latest).await;
         let reply = reply.map_err(|error| error.context(&format!("migration in {alias}")))?;
@@ -262,7 +267,8 @@ fn import_row(
     mode: ImportMode,
     fields: &Fields,
 ) -> Result<(), TableError> {
-    let (row, stored) = (Row::new(table, fields.clone())?, batch.get(key)?);
+    let row = Row::new(table, fields.clone())?;
+    let stored = batch.get(key)?;
     if stored.is_some() && mode == ImportMode::Insert {
         return Err(duplicate(&row, None));
     }

@@ -177,7 +177,8 @@ impl Attempts {
         arguments: &[u8],
         result: Result<Bytes, E>,
     ) -> Result<Option<Result<TransactionReply<Bytes>, E>>, Error> {
-        let (attempts, arguments) = (self.started, Fingerprint::of(&("closure", arguments)));
+        let attempts = self.started;
+        let arguments = Fingerprint::of(&("closure", arguments));
         let changed = transaction.take_changed(result.is_err()).await;
         let ended = match (changed, result) {
             (Some(changed), _) => Err(changed),

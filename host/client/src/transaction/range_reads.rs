@@ -75,7 +75,8 @@ mod tests {
 
     /// Reads ranges in sequence. If `looks` is set, each read validates the earlier ones.
     fn check(looks: bool, ranges: &[KeyRange], want: &[(KeyRange, u64)]) {
-        let (shard, mut reads) = (ShardId::new(1), RangeReads::default());
+        let shard = ShardId::new(1);
+        let mut reads = RangeReads::default();
         for (range, revision) in ranges.iter().zip(5..) {
             let since = Revision::new(revision);
             let held = if looks { reads.on(shard) } else { vec![] };

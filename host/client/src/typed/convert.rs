@@ -13,10 +13,10 @@ use snafu::Snafu;
 
 /// A value is not of the type that was expected.
 #[derive(Clone, PartialEq, Eq, Snafu)]
-#[snafu(display("{place}expected {expected}, found {found}"))]
+#[snafu(display("{path}expected {expected}, found {found}"))]
 pub struct Mismatch {
     /// The path within the value, such as `receipt.from-balance: `; empty at the top level.
-    place: Box<str>,
+    path: Box<str>,
     expected: Box<str>,
     found: Box<str>,
 }
@@ -31,14 +31,15 @@ impl Mismatch {
 
     /// Creates a mismatch for a missing or extra part of a value.
     pub(super) fn other(expected: impl Into<String>, found: impl Into<String>) -> Self {
-        let (expected, found) = (expected.into(), found.into());
-        Self { place: "".into(), expected: expected.into(), found: found.into() }
+        let expected = expected.into();
+        let found = found.into();
+        Self { path: "".into(), expected: expected.into(), found: found.into() }
     }
 
     /// Prepends `part` to the path.
     pub(super) fn within(mut self, part: &str) -> Self {
-        let rest = if self.place.is_empty() { ": " } else { "." };
-        self.place = [part, rest, &self.place].concat().into();
+        let rest = if self.path.is_empty() { ": " } else { "." };
+        self.path = [part, rest, &self.path].concat().into();
         self
     }
 }

@@ -184,7 +184,8 @@ impl<T: Column> TypedWatch<T> {
     /// Waits for the next change; see [`RowWatch::recv`].
     pub async fn recv(&mut self) -> Result<RowChange<T>, Error> {
         let RowChange { key, shard, revision, before, after } = self.0.recv().await?;
-        let (before, after) = (before.map(convert).transpose()?, after.map(convert).transpose()?);
+        let before = before.map(convert).transpose()?;
+        let after = after.map(convert).transpose()?;
         Ok(RowChange { key, shard, revision, before, after })
     }
 

@@ -81,7 +81,10 @@ impl Client {
                 ChangesFrom::Now => (shard, ChangesFrom::After(reported)),
                 from => (shard, from),
             });
-        let (positions, client, later, waiting) = (reported.collect(), self.clone(), vec![], None);
+        let positions = reported.collect();
+        let client = self.clone();
+        let later = vec![];
+        let waiting = None;
         Ok(OrderedWatch { client, range, options, time, waiting, positions, later, changes })
     }
 }

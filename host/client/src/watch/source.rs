@@ -94,8 +94,9 @@ impl Source {
     /// Creates a source for `range` on `shard`. `shards` is the number of shards in the watch.
     pub fn new(shard: ShardId, range: KeyRange, options: &WatchOptions, shards: usize) -> Source {
         let request = request(shard, range, options, shards);
-        let (reported, page, through) =
-            (Revision::default(), vec![].into_iter(), Revision::default());
+        let reported = Revision::default();
+        let page = vec![].into_iter();
+        let through = Revision::default();
         Source { request, reported, page, through }
     }
 
@@ -159,7 +160,8 @@ impl Source {
 impl Client {
     /// Reads one page of the change log of a shard.
     pub(crate) async fn read_changes(&self, request: ChangesRequest) -> Result<ChangesPage, Error> {
-        let (shard, consistency) = (request.shard, request.consistency);
+        let shard = request.shard;
+        let consistency = request.consistency;
         let wait = Duration::from_millis(request.wait_ms.into());
 
         let response = match consistency {

@@ -51,14 +51,19 @@ impl Client {
         range: impl Into<KeyRange>,
         removed: impl Fn(u64) + Sync,
     ) -> Result<u64, Error> {
-        let (range, next_step) = (range.into(), Mutex::new(Instant::now()));
+        let range = range.into();
+        let next_step = Mutex::new(Instant::now());
         self.check_no_tables(&range).await?;
-        let (has_deleted, has_failed) = (AtomicBool::new(false), AtomicBool::new(false));
+        let has_deleted = AtomicBool::new(false);
+        let has_failed = AtomicBool::new(false);
         let removed = |keys| {
             has_deleted.store(true, Ordering::Relaxed);
             removed(keys);
         };
-        let (range, next_step, removed, has_failed) = (&range, &next_step, &removed, &has_failed);
+        let range = &range;
+        let next_step = &next_step;
+        let removed = &removed;
+        let has_failed = &has_failed;
         let each = self.shards_of(range).into_iter().map(|shard| async move {
             let deleted = self.delete_on(shard, range, next_step, has_failed, removed).await;
             deleted.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
@@ -100,7 +105,9 @@ impl Client {
         has_failed: &AtomicBool,
         removed: &(impl Fn(u64) + Sync),
     ) -> Result<u64, Error> {
-        let (mut rest, mut all, mut resume_at) = (range.clone(), 0, Instant::now());
+        let mut rest = range.clone();
+        let mut all = 0;
+        let mut resume_at = Instant::now();
         loop {
             let page = self.send(shard, first_keys(shard, rest.clone())).await?;
             let page = page.map_err(|_| Error::protocol())?;
@@ -148,8 +155,12 @@ fn reserve_slot(next_step: &Mutex<Instant>) -> Instant {
 
 /// Builds the request that fetches the next records to delete.
 fn first_keys(shard: ShardId, range: KeyRange) -> ScanRequest {
-    let (reads, consistency, view) = (vec![], Consistency::Linearizable, None);
-    let (limit, bytes) = (PAGE_KEYS, u32::MAX);
-    let (reverse, keys_only) = (false, false);
+    let reads = vec![];
+    let consistency = Consistency::Linearizable;
+    let view = None;
+    let limit = PAGE_KEYS;
+    let bytes = u32::MAX;
+    let reverse = false;
+    let keys_only = false;
     ScanRequest { shard, range, reverse, keys_only, limit, bytes, reads, consistency, view }
 }

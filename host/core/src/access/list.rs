@@ -174,8 +174,8 @@ impl AccessList {
     pub fn bootstrap(keys: impl IntoIterator<Item = Caller>) -> AccessList {
         let admin = Name::new(ADMIN_ROLE).expect("the literal is a valid name");
         let name = |number| match number {
-            1 => Name::new("founder"),
-            _ => Name::new(format!("founder-{number}")),
+            1 => Name::new("root"),
+            _ => Name::new(format!("root-{number}")),
         };
         let principal = |(number, key): (usize, Caller)| {
             Some((name(number).ok()?, Principal::new(key, vec![admin.clone()])))
@@ -278,7 +278,8 @@ impl AccessList {
             let principal = list.principals.get(list.find(by)?)?;
             Some(list.grant(principal))
         };
-        let (before, after) = (grant(self), grant(&next));
+        let before = grant(self);
+        let after = grant(&next);
         let is_still_admin = |after: &Grant, until| after.is_admin() && after.until == until;
         let is_own = before
             .is_some_and(|before| !after.is_some_and(|after| is_still_admin(&after, before.until)));

@@ -140,7 +140,8 @@ impl FromStr for Permission {
             // Names cannot contain a colon.
             let rest = rest.unwrap_or("*");
             let (component, function) = rest.split_once(':').unwrap_or((rest, "*"));
-            let (component, function) = (read_names(component)?, read_names(function)?);
+            let component = read_names(component)?;
+            let function = read_names(function)?;
             return Ok(Permission::Run { mode, component, function });
         }
         Ok(match (kind, rest) {

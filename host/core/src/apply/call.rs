@@ -36,7 +36,7 @@ pub fn run<S: State>(
     call: &Call,
     by: Option<&Firing<'_>>,
 ) -> Result<Effect, HostError> {
-    let checked = call.check().and_then(|()| context.check_home([&call.key].into_iter()));
+    let checked = call.check().and_then(|()| context.check_shard([&call.key].into_iter()));
     if let Err(refusal) = checked.and_then(|()| context.check_reads(&call.reads)) {
         return Ok(refusal.into());
     }
@@ -63,7 +63,7 @@ pub fn run<S: State>(
     let ended = CallEndKind::of(&end);
     let called = ended.map(|ended| CallReport { component, ended, fuel, log, timer: None });
     if !matches!(end, CallEnd::Returned(_)) {
-        return Ok(Effect::Answer { outcome: Outcome::of_call(end, revision, fuel, 0), called });
+        return Ok(Effect::Reply { outcome: Outcome::of_call(end, revision, fuel, 0), called });
     }
     let done = by.map(|timer| &timer.done);
     let done = done.filter(|done| writes.iter().all(|write| write.key() != done.key()));
@@ -106,7 +106,8 @@ fn check_limits<S: State>(
 }
 
 fn cause_of(caller: Caller, component: ComponentHash, call: &Call) -> Cause {
-    let (key, function) = (call.key.clone(), call.function.clone());
+    let key = call.key.clone();
+    let function = call.function.clone();
     if call.args.len() > CALL_ARGUMENTS_KEPT_MAX {
         return Cause::Call { caller, component, function };
     }

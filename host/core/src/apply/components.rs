@@ -38,7 +38,7 @@ impl Deploy<'_> {
     /// tenant's code access to all keys.
     fn target(&self, before: Option<&Alias>, component: ComponentHash) -> AliasTarget {
         let earlier = || {
-            let canary = before?.canary.iter().map(|canary| &canary.pointed);
+            let canary = before?.canary.iter().map(|canary| &canary.target);
             before?.history.iter().rev().chain(canary).find(|it| it.component == component)
         };
         let deployer = self.tenant.cloned().map(Box::new).or_else(|| earlier()?.deployer.clone());
@@ -132,7 +132,7 @@ pub fn point<S: State>(
     };
     let deploy = Deploy { tenant: tenant.as_ref(), ..*deploy };
     set(state, &deploy, name, component)?;
-    Ok(Outcome::Pointed)
+    Ok(Outcome::AliasSet)
 }
 
 /// Routes a share of an alias's calls to another stored component; `None` removes the canary.
@@ -157,12 +157,12 @@ pub fn canary<S: State>(
                 Err(refusal) => return Ok(Outcome::Refused(refusal)),
             };
             let deploy = Deploy { tenant: tenant.as_ref(), ..*deploy };
-            Some(Canary { pointed: deploy.target(Some(&before), *component), percent: *percent })
+            Some(Canary { target: deploy.target(Some(&before), *component), percent: *percent })
         }
     };
     let history = before.history.clone();
     replace(state, name, Some(&before), Alias { history, canary })?;
-    Ok(Outcome::Pointed)
+    Ok(Outcome::AliasSet)
 }
 
 /// Removes an alias.
@@ -202,8 +202,9 @@ fn check_share<S: State>(
         return Ok(None);
     }
     let over = |resource| Ok(Some(Refusal::OverShare { resource }));
-    let (aliases, header) = (state.aliases()?, state.header());
-    let names = aliases.iter().filter(|(_, alias)| alias.now().owner() == owner).count();
+    let aliases = state.aliases()?;
+    let header = state.header();
+    let names = aliases.iter().filter(|(_, alias)| alias.current().owner() == owner).count();
     if state.alias(name)?.is_none()
         && !is_within_share(owner, names + 1, aliases.len() + 1, ALIASES_MAX)
     {
@@ -242,13 +243,13 @@ fn is_stored_large<S: State>(state: &S, component: &ComponentHash) -> Result<boo
 /// Drops the oldest large component that `owner` deployed under `name` from the alias's history,
 /// unless it is the current one. Returns false if there is none to drop. If old components were
 /// never dropped, a few deployments would exhaust a tenant's share or the shard's capacity.
-pub fn forget_oldest_large<S: State>(
+pub fn evict_oldest_large<S: State>(
     state: &mut S,
     owner: Owner,
     name: &Name,
 ) -> Result<bool, HostError> {
     let Some(before) = state.alias(name)? else { return Ok(false) };
-    for old in before.history.iter().filter(|it| it.component != before.now().component) {
+    for old in before.history.iter().filter(|it| it.component != before.current().component) {
         if old.owner() == owner && is_stored_large(state, &old.component)? {
             let mut alias = Alias::clone(&before);
             alias.history.retain(|target| target.component != old.component);
@@ -265,7 +266,7 @@ pub fn restore_deployer<S: State>(
 ) -> Result<(), HostError> {
     let Some(before) = state.alias(name)? else { return Ok(()) };
     let mut alias = Alias::clone(&before);
-    let canary = alias.canary.iter_mut().map(|canary| &mut canary.pointed);
+    let canary = alias.canary.iter_mut().map(|canary| &mut canary.target);
     for target in alias.history.iter_mut().chain(canary).filter(|it| it.component == *component) {
         target.deployer = Some(Box::new(tenant.clone()));
     }

@@ -28,7 +28,7 @@ impl Context {
     /// Returns `WrongShard` if the transaction touches another shard.
     pub(crate) fn check_transact(&self, transact: &Transact) -> Result<(), Refusal> {
         let keys = transact.operations().filter_map(Operation::key);
-        self.check_reads(&transact.reads).and_then(|()| self.check_home(keys))
+        self.check_reads(&transact.reads).and_then(|()| self.check_shard(keys))
     }
 
     /// Returns `WrongShard` if a read targets another shard. A range read that does not specify a
@@ -39,13 +39,13 @@ impl Context {
             Read::Key { .. } => None,
         });
         foreign.map_or_else(
-            || self.check_home(read_keys(reads)),
+            || self.check_shard(read_keys(reads)),
             |shard| Err(Refusal::WrongShard { shard }),
         )
     }
 
     /// Returns `WrongShard` if a key belongs to another shard.
-    pub(crate) fn check_home<'a>(
+    pub(crate) fn check_shard<'a>(
         &self,
         mut keys: impl Iterator<Item = &'a Key>,
     ) -> Result<(), Refusal> {

@@ -31,7 +31,7 @@ pub fn decide<S: State>(
     context: &Context,
     decide: &Decide,
 ) -> Result<Effect, HostError> {
-    let Decide { txn, decision, answer } = decide;
+    let Decide { txn, decision, response } = decide;
     let locks = &state.resident().locks;
     let Some(branch) = decision.branch() else {
         if let Some(decided) = locks.decision(txn) {
@@ -46,13 +46,14 @@ pub fn decide<S: State>(
     if locks.prepared(txn).is_none() {
         return Ok(Refusal::AttemptOver.into());
     }
-    if let CommitReply::Function(ran) = answer
+    if let CommitReply::Function(ran) = response
         && has_alias_changed(state, ran)?
     {
         abandon(state, context, txn);
         return Ok(Refusal::ComponentChanged.into());
     }
-    let (time, succeeded) = (context.time, branch == Branch::Then);
+    let time = context.time;
+    let succeeded = branch == Branch::Then;
     let mut decided = decision.clone();
     if let Decision::Commit { time: committed, .. } = &mut decided {
         *committed = time;
@@ -61,7 +62,7 @@ pub fn decide<S: State>(
     let prepared = release(state, txn).expect("the transaction is prepared, as checked above");
     let commit = Commit { shard: context.shard, txn: *txn, branch, time };
     let outcome = write(state, &commit, &prepared, |revision| {
-        encode_inline(&match answer {
+        encode_inline(&match response {
             CommitReply::Results(results) => {
                 let results = results.clone();
                 Outcome::Committed { revision, time, succeeded, results }
@@ -71,7 +72,7 @@ pub fn decide<S: State>(
             }
         })
     })?;
-    let called = match answer {
+    let called = match response {
         CommitReply::Function(ran) => ran.called(),
         CommitReply::Results(_) => None,
     };

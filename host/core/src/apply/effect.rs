@@ -20,7 +20,7 @@ pub(super) enum Effect {
     /// The command wrote data. The digest already includes the encoded outcome.
     Done { outcome: ByteView, called: Option<CallReport> },
     /// The command wrote nothing.
-    Answer { outcome: Outcome, called: Option<CallReport> },
+    Reply { outcome: Outcome, called: Option<CallReport> },
 }
 
 impl Effect {
@@ -32,21 +32,21 @@ impl Effect {
     /// Returns the refusal, if the outcome is one.
     pub(super) fn refusal(&self) -> Option<&Refusal> {
         match self {
-            Effect::Answer { outcome: Outcome::Refused(refusal), .. } => Some(refusal),
+            Effect::Reply { outcome: Outcome::Refused(refusal), .. } => Some(refusal),
             _ => None,
         }
     }
 
     /// Returns the call that ran, if one did.
     pub(super) fn called_mut(&mut self) -> Option<&mut CallReport> {
-        let (Effect::Done { called, .. } | Effect::Answer { called, .. }) = self;
+        let (Effect::Done { called, .. } | Effect::Reply { called, .. }) = self;
         called.as_mut()
     }
 }
 
 impl From<Outcome> for Effect {
     fn from(outcome: Outcome) -> Effect {
-        Effect::Answer { outcome, called: None }
+        Effect::Reply { outcome, called: None }
     }
 }
 

@@ -31,9 +31,11 @@ pub(crate) fn evaluate(
     let Some(resolved) = resolve(view, &call.component, &call.key)? else {
         return Ok(Err(Refusal::ComponentUnknown));
     };
-    let (component, deployer) = (resolved.component, resolved.deployer(call));
+    let component = resolved.component;
+    let deployer = resolved.deployer(call);
     let Context { shard, router, time, seed, caller, profile, .. } = *context;
-    let (function, args) = (&*call.function, &call.args);
+    let function = &*call.function;
+    let args = &call.args;
     let input = CallInput {
         component,
         function,

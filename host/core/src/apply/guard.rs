@@ -17,7 +17,8 @@ pub fn blocks<S: State>(state: &S, transact: &Transact) -> Option<TxnId> {
     if is_injected(Bug::IgnoreLocks) {
         return None;
     }
-    let (locks, leases) = (&state.resident().locks, &state.resident().leases);
+    let locks = &state.resident().locks;
+    let leases = &state.resident().leases;
     let of_leases = || {
         transact.operations().find_map(|operation| match operation {
             Operation::Revoke(lease) => leases.keys(*lease).find_map(|key| locks.holder(key)),

@@ -41,7 +41,7 @@ const READING: &str = "reading an idempotency key";
 type Stored = (Fingerprint, Bytes, Bytes);
 
 /// Returns the outcome of a command with an idempotency key, or `None` if the command must run.
-pub fn answer<S: State>(
+pub fn respond<S: State>(
     state: &mut S,
     context: &Context,
     claim: &Claim,
@@ -95,7 +95,8 @@ pub fn expired_keys(view: &dyn View, now: Timestamp, max: usize) -> Result<Vec<K
 
 /// Deletes a bounded number of expired records. Lookups already ignore them.
 pub fn expire<S: State>(state: &mut S, context: &Context) -> Result<(), HostError> {
-    let (mut deletes, mut bytes) = (vec![], 0);
+    let mut deletes = vec![];
+    let mut bytes = 0;
     for key in expired_keys(state, context.time, IDEMPOTENCY_EXPIRE_MAX)? {
         bytes += state.get_for_write(&key)?.map_or(0, |record| record.value.as_bytes().len());
         deletes.push(WriteOp::Delete { key });

@@ -59,7 +59,7 @@ pub fn prepare<S: State>(
     }
     let prepare_id = state.header().last_prepare_id + 1;
     let effect = vote(state, part, prepare_id)?;
-    if matches!(effect, Effect::Answer { outcome: Outcome::Prepared(_), .. }) {
+    if matches!(effect, Effect::Reply { outcome: Outcome::Prepared(_), .. }) {
         if let Some(refusal) = quotas::check_prepare(state, context, part)? {
             return Ok(refusal.into());
         }

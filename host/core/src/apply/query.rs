@@ -30,7 +30,7 @@ pub fn query(
     call: &Call,
 ) -> Result<QueryReply, HostError> {
     let refused = |refusal| Ok(QueryReply { outcome: Outcome::Refused(refusal), dry_run: None });
-    if let Err(refusal) = call.check().and_then(|()| context.check_home([&call.key].into_iter())) {
+    if let Err(refusal) = call.check().and_then(|()| context.check_shard([&call.key].into_iter())) {
         return refused(refusal);
     }
     let seen = ReadTrace::new(view);

@@ -32,7 +32,8 @@ pub fn set<S: State>(
         (None, _) => quotas.remove(prefix.begin()),
         (Some(limit), Some(quota)) => quotas.set(Quota { limit, ..quota }),
         (Some(limit), None) if quotas.has_capacity() => {
-            let (used, cursor) = (Amount::default(), Some(prefix.prefix_range().start));
+            let used = Amount::default();
+            let cursor = Some(prefix.prefix_range().start);
             let quota =
                 Quota { prefix: prefix.to_prefix(), limit, used, cursor }.count_next(state)?;
             state.resident_mut().quotas.set(quota);
@@ -117,7 +118,8 @@ fn refusal(quota: &Quota, context: &Context, reserved: Amount, more: Amount) -> 
         let (limit, share) = limit.zip(share).filter(|(_, share)| more > 0 && after > *share)?;
         Some(Refusal::OverQuota { prefix: Box::new(quota.prefix.clone()), unit, limit, share })
     };
-    let (limit, share) = (quota.limit, quota.share(context.router, context.shard));
+    let limit = quota.limit;
+    let share = quota.share(context.router, context.shard);
     over(QuotaUnit::Keys, more.keys, after.keys, limit.keys, share.keys)
         .or_else(|| over(QuotaUnit::Bytes, more.bytes, after.bytes, limit.bytes, share.bytes))
 }
@@ -138,7 +140,8 @@ fn growth<'s, 'a, S: State>(
             WriteOp::Expire { .. } => None,
         };
     }
-    let (mut added, mut removed) = (Growth::new(), Growth::new());
+    let mut added = Growth::new();
+    let mut removed = Growth::new();
     for (key, value) in last {
         let over = quotas.over(key.as_bytes());
         if over.is_empty() || is_internal(key.as_bytes()) {
@@ -162,8 +165,8 @@ fn growth_of_prepare<'s, S: State>(
     matters: &dyn Fn(&Key) -> bool,
 ) -> Result<Growth<'s>, HostError> {
     let of = |branch| growth(state, writes_of(branch).filter(|write| matters(write.key())));
-    let (mut most, otherwise) =
-        (of(&part.then)?, of(part.otherwise.as_deref().unwrap_or_default())?);
+    let mut most = of(&part.then)?;
+    let otherwise = of(part.otherwise.as_deref().unwrap_or_default())?;
     merge(&mut most, otherwise, Amount::at_least);
     Ok(most)
 }

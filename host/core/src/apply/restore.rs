@@ -64,7 +64,7 @@ pub fn restore<S: State>(
     }
     let resident = state.resident_mut();
     // The shard has no history of deletes or changes from before the restore.
-    resident.tombstones.forget(header.revision);
+    resident.tombstones.compact(header.revision);
     resident.change_log.begin_after(header.revision, context.time);
     if part.is_last {
         resident.leases.rebase(RestoredPart::DUE, context.time);
@@ -75,7 +75,7 @@ pub fn restore<S: State>(
 
 fn check(resident: &Resident, context: &Context, part: &RestoredPart) -> Result<(), Refusal> {
     let keys = part.records.iter().map(|(key, _)| key);
-    context.check_home(keys)?;
+    context.check_shard(keys)?;
     if !resident.leases.has_capacity_for(part.leases.len()) {
         return Err(Refusal::TooManyLeases);
     }

@@ -62,7 +62,8 @@ pub fn check_share<'a>(
     owner: Owner,
     writes: impl Iterator<Item = &'a WriteOp>,
 ) -> Result<Option<Refusal>, HostError> {
-    let (mut added, mut removed) = (Amount::default(), Amount::default());
+    let mut added = Amount::default();
+    let mut removed = Amount::default();
     for write in writes.filter(|write| is_timer(write)) {
         let key = write.key();
         if let WriteOp::Set { value, .. } = write {

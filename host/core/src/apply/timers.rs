@@ -81,7 +81,9 @@ pub fn release<S: State>(
     owner: Owner,
 ) -> Result<Effect, HostError> {
     let found = TimerQueue::new(owner).peek(state, None, TXN_OPS_MAX)?;
-    let (count, mut writes, mut bytes) = (found.len(), vec![], 0);
+    let count = found.len();
+    let mut writes = vec![];
+    let mut bytes = 0;
     for key in found.into_iter().map(|timer| timer.key) {
         // A backup in progress needs the deleted values from the change log.
         bytes += state.get(&key)?.map_or(0, |record| record.value.as_bytes().len());
@@ -134,7 +136,7 @@ pub fn fire<S: State>(
     let ended = match (&effect, effect.refusal()) {
         (_, Some(Refusal::Locked { .. })) => return Ok(effect),
         (_, Some(refusal)) => Err(refusal.clone()),
-        (Effect::Answer { called: Some(called), .. }, None) => Ok(called.ended.clone()),
+        (Effect::Reply { called: Some(called), .. }, None) => Ok(called.ended.clone()),
         _ => return Ok(effect),
     };
     commit(state, context, [after(ended)], effect)
@@ -168,7 +170,7 @@ fn change<S: State>(
 /// Returns the key of a timer's record if it is on this shard and not locked.
 fn writable<S: State>(state: &S, context: &Context, id: &TimerId) -> Result<Key, Refusal> {
     let key = id.key()?;
-    context.check_home([&id.name].into_iter())?;
+    context.check_shard([&id.name].into_iter())?;
     state.resident().locks.holder(&key).map_or(Ok(key), |by| Err(Refusal::Locked { by }))
 }
 
@@ -179,7 +181,7 @@ fn commit<S: State>(
     writes: impl IntoIterator<Item = WriteOp>,
     effect: Effect,
 ) -> Result<Effect, HostError> {
-    let Effect::Answer { outcome, called } = effect else { return Ok(effect) };
+    let Effect::Reply { outcome, called } = effect else { return Ok(effect) };
     let mut writer = Writer::begin(state);
     for write in writes {
         writer.write(&write)?;

@@ -85,7 +85,8 @@ fn check_leases(
         return Ok(());
     }
     let (leases, Context { shard, owner, .. }) = (&resident.leases, *context);
-    let (mut revoked, mut granted) = (BTreeSet::new(), 0);
+    let mut revoked = BTreeSet::new();
+    let mut granted = 0;
     let mut attached: BTreeMap<LeaseId, usize> = BTreeMap::new();
     for operation in operations {
         let named = match operation {
@@ -132,7 +133,8 @@ fn check_leases(
 /// Checks that `owner` can be granted `more` leases in addition to those reserved for prepared
 /// transactions.
 pub fn check_grants(resident: &Resident, owner: Owner, more: usize) -> Result<(), Refusal> {
-    let (held, reserved) = (resident.leases.held(), resident.locks.leases());
+    let held = resident.leases.held();
+    let reserved = resident.locks.leases();
     let own = || held.held(owner) + reserved.held(owner) + more;
     let total = held.total() + reserved.total() + more;
     if more == 0 || is_within_share(owner, own(), total, LEASES_MAX) {

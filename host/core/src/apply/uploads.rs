@@ -81,7 +81,7 @@ pub fn finish<S: State>(
         return incomplete;
     }
     while state.header().large_components as usize >= LARGE_COMPONENTS_MAX {
-        if !components::forget_oldest_large(state, deploy.context.owner, name)? {
+        if !components::evict_oldest_large(state, deploy.context.owner, name)? {
             return Ok(Outcome::Refused(Refusal::TooManyComponents));
         }
     }
@@ -90,7 +90,7 @@ pub fn finish<S: State>(
         outcome,
         Outcome::Refused(Refusal::OverShare { resource: Resource::LargeComponents })
     );
-    if is_over && components::forget_oldest_large(state, deploy.context.owner, name)? {
+    if is_over && components::evict_oldest_large(state, deploy.context.owner, name)? {
         return components::store(state, functions, deploy, name, &whole);
     }
     Ok(outcome)

@@ -37,7 +37,8 @@ impl<'a, S: State> Writer<'a, S> {
     /// Begins the next revision.
     pub fn begin(state: &'a mut S) -> Self {
         let header = state.header();
-        let (revision, now) = (header.revision.next(), header.clock);
+        let revision = header.revision.next();
+        let now = header.clock;
         let digest = DigestBuilder::after(header.digest);
         let changes =
             state.resident().change_log.is_on().then(|| Changes::new(state.change_buffer()));
@@ -78,11 +79,11 @@ impl<'a, S: State> Writer<'a, S> {
             self.header.revision = self.revision;
             self.log_changes(shard, cause);
         }
-        self.answer(outcome)
+        self.respond(outcome)
     }
 
     /// Finishes without writes. The revision is unchanged, but the digest includes the outcome.
-    pub fn answer(mut self, outcome: impl FnOnce(Revision) -> ByteView) -> ByteView {
+    pub fn respond(mut self, outcome: impl FnOnce(Revision) -> ByteView) -> ByteView {
         let outcome = outcome(self.header.revision);
         self.digest.number(self.header.revision.get()).bytes(&outcome);
         self.header.digest = self.digest.finish();
@@ -92,7 +93,9 @@ impl<'a, S: State> Writer<'a, S> {
 
     fn log_changes(&mut self, shard: ShardId, cause: impl FnOnce() -> Cause) {
         let Some(changes) = self.changes.take() else { return };
-        let (revision, time, now) = (self.revision, self.committed, self.now);
+        let revision = self.revision;
+        let time = self.committed;
+        let now = self.now;
         let change_log = &mut self.state.resident_mut().change_log;
         match changes.into_kept() {
             Some(changes) => {

@@ -33,7 +33,7 @@ pub enum Event {
     /// A shard applied its prepare. Carries the encoded outcome and the shard's entry time.
     Voted(ShardId, Bytes, Timestamp),
     /// A shard did not answer in time. It may have prepared, or may do so later.
-    Silent(ShardId),
+    Unresponsive(ShardId),
     /// The coordinator's shard applied the decision. Carries the encoded outcome and the decision
     /// now stored for this attempt. `None` means that the driver does not know whether the decision
     /// was applied.
@@ -67,7 +67,7 @@ pub enum CoordinatorReply {
     /// transaction finishes.
     Locked(ShardId, TxnId),
     /// This shard did not respond. Nothing was written.
-    Silent(ShardId),
+    Unresponsive(ShardId),
     /// The coordinator does not know whether the transaction committed.
     Unknown,
 }
@@ -78,8 +78,8 @@ pub struct Coordinator {
     txn: TxnId,
     owner: Owner,
     split: Split,
-    answer: Option<CommitReply>,
-    answers: BTreeMap<ShardId, Option<Bytes>>,
+    response: Option<CommitReply>,
+    responses: BTreeMap<ShardId, Option<Bytes>>,
     /// The highest timestamp among the votes.
     time: Timestamp,
     phase: Phase,
@@ -97,11 +97,11 @@ enum Phase {
 
 impl Coordinator {
     /// Creates an attempt for `split`, which must include the coordinator's shard. On commit, the
-    /// client receives `answer`, or the operation results if `answer` is `None`.
-    pub fn new(txn: TxnId, split: Split, answer: Option<CommitReply>) -> Self {
+    /// client receives `response`, or the operation results if `response` is `None`.
+    pub fn new(txn: TxnId, split: Split, response: Option<CommitReply>) -> Self {
         assert!(split.parts.contains_key(&txn.coordinator), "the coordinator is a participant");
-        let (owner, answers, time, unfinished) = Default::default();
-        Self { txn, owner, split, answer, answers, time, phase: Phase::Preparing, unfinished }
+        let (owner, responses, time, unfinished) = Default::default();
+        Self { txn, owner, split, response, responses, time, phase: Phase::Preparing, unfinished }
     }
 
     /// Counts the prepares against the resource share of `owner` instead of the administrators'
@@ -124,9 +124,9 @@ impl Coordinator {
         match event {
             Event::Voted(shard, outcome, time) => {
                 self.time = self.time.max(time);
-                self.answered(shard, Some(outcome))
+                self.responded(shard, Some(outcome))
             }
-            Event::Silent(shard) => self.answered(shard, None),
+            Event::Unresponsive(shard) => self.responded(shard, None),
             Event::Decided(decided) => self.decided(decided),
             Event::Finished(shard) => {
                 let was_last = self.unfinished.remove(&shard) && self.unfinished.is_empty();
@@ -135,14 +135,14 @@ impl Coordinator {
         }
     }
 
-    fn answered(&mut self, shard: ShardId, answer: Option<Bytes>) -> Vec<Action> {
+    fn responded(&mut self, shard: ShardId, response: Option<Bytes>) -> Vec<Action> {
         // A late vote is not counted. If the shard that sent it holds locks, its leader will
         // eventually ask for the decision.
         if self.phase != Phase::Preparing {
             return vec![];
         }
-        self.answers.insert(shard, answer);
-        if self.answers.len() < self.split.parts.len() {
+        self.responses.insert(shard, response);
+        if self.responses.len() < self.split.parts.len() {
             return vec![];
         }
         match self.count() {
@@ -163,11 +163,14 @@ impl Coordinator {
     /// the reply to send to the client.
     fn count(&self) -> Result<Decide, CoordinatorReply> {
         let mut votes: BTreeMap<ShardId, Vote> = BTreeMap::new();
-        let (mut conflicts, mut conflict_at) = (Conflicts::default(), None);
-        let (mut locked, mut silent, mut refused) = (None, None, None);
-        for (shard, answer) in &self.answers {
-            let Some(bytes) = answer else {
-                silent = Some(*shard);
+        let mut conflicts = Conflicts::default();
+        let mut conflict_at = None;
+        let mut locked = None;
+        let mut unresponsive = None;
+        let mut refused = None;
+        for (shard, response) in &self.responses {
+            let Some(bytes) = response else {
+                unresponsive = Some(*shard);
                 continue;
             };
             match decode::<Outcome>(bytes) {
@@ -193,8 +196,8 @@ impl Coordinator {
         if let Some((shard, by)) = locked {
             return Err(CoordinatorReply::Locked(shard, by));
         }
-        if let Some(shard) = silent {
-            return Err(CoordinatorReply::Silent(shard));
+        if let Some(shard) = unresponsive {
+            return Err(CoordinatorReply::Unresponsive(shard));
         }
         if let Some(revision) = conflict_at {
             let outcome = Outcome::Conflict { revision, conflicts: conflicts.into_found() };
@@ -204,14 +207,15 @@ impl Coordinator {
         let branch = if all_hold { Branch::Then } else { Branch::Otherwise };
         let prepare_id = |(shard, vote): (&ShardId, &Vote)| (*shard, vote.prepare_id);
         let others = votes.iter().filter(|(shard, _)| **shard != self.txn.coordinator);
-        let (prepare_ids, time) = (others.map(prepare_id).collect(), self.time);
+        let prepare_ids = others.map(prepare_id).collect();
+        let time = self.time;
         let decision = Decision::Commit { branch, prepare_ids, time };
-        let results = || match self.answer.clone() {
-            Some(answer) => Ok(answer),
+        let results = || match self.response.clone() {
+            Some(response) => Ok(response),
             None => self.results(branch, votes).map(CommitReply::Results),
         };
         let refused = |refusal| CoordinatorReply::Outcome(encode(&Outcome::Refused(refusal)));
-        Ok(Decide { txn: self.txn, decision, answer: results().map_err(refused)? })
+        Ok(Decide { txn: self.txn, decision, response: results().map_err(refused)? })
     }
 
     /// Returns the result of each operation of the whole transaction, in order.
@@ -269,11 +273,11 @@ impl Coordinator {
     /// Returns abort actions for all shards that may have prepared.
     fn aborts(&self) -> Vec<Action> {
         let txn = self.txn;
-        let may_hold = |answer: &Option<Bytes>| match answer {
+        let may_hold = |response: &Option<Bytes>| match response {
             Some(bytes) => matches!(decode(bytes), Ok(Outcome::Prepared(_))),
             None => true,
         };
-        let held = self.answers.iter().filter(|(_, answer)| may_hold(answer));
+        let held = self.responses.iter().filter(|(_, response)| may_hold(response));
         let abort = Finish { txn, prepare_id: None, branch: None, time: None };
         held.map(|(shard, _)| Action::Finish(*shard, abort.clone())).collect()
     }

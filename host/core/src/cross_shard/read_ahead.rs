@@ -85,7 +85,8 @@ impl ReadAhead {
     /// Creates a view that contains only the component.
     pub fn new(component: ComponentHash, code: Bytes) -> Self {
         let (records, scans, need, guesses, unconfirmed) = Default::default();
-        let (bytes, fetches) = (0, Some(0));
+        let bytes = 0;
+        let fetches = Some(0);
         Self { component, code, records, scans, bytes, need, guesses, unconfirmed, fetches }
     }
 
@@ -133,7 +134,8 @@ impl ReadAhead {
             |scan: &ScanProgress| scan.reverse == reverse && scan.rest.as_ref() == Some(rest);
         let at = self.scans.iter().position(is_it).unwrap_or_else(|| {
             let (items, pieces, reported) = Default::default();
-            let (range, rest) = (rest.clone(), Some(rest.clone()));
+            let range = rest.clone();
+            let rest = Some(rest.clone());
             self.scans.push(ScanProgress { range, reverse, items, rest, pieces, reported });
             self.scans.len() - 1
         });

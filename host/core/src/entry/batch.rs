@@ -117,7 +117,8 @@ impl<'a> EntryReader<'a> {
     /// Returns the keys of the consecutive puts that follow the last entry read.
     pub fn next_put_keys(&self) -> Vec<&'a [u8]> {
         type Put<'a> = (Option<RequestId>, &'a [u8], &'a [u8]);
-        let (mut keys, mut rest) = (vec![], self.rest);
+        let mut keys = vec![];
+        let mut rest = self.rest;
         while let [NEXT_PUT, put @ ..] = rest
             && let Ok(((_, key, _), after)) = postcard::take_from_bytes::<Put<'a>>(put)
         {
@@ -169,7 +170,8 @@ mod tests {
     use crate::transaction::Read;
 
     fn entry(seed: u64) -> Entry {
-        let (stamp, caller) = (Timestamp::new(7), Caller::LOCAL);
+        let stamp = Timestamp::new(7);
+        let caller = Caller::LOCAL;
         Entry {
             layout: Default::default(),
             stamp,
@@ -220,10 +222,12 @@ mod tests {
     #[test]
     fn consecutive_puts_are_compact_and_inherit_no_options() {
         let put = |number: u8, expiry, change: fn(&mut Transact)| {
-            let (key, value) = (Key::new([number]).unwrap(), Value::new([number]).unwrap());
+            let key = Key::new([number]).unwrap();
+            let value = Value::new([number]).unwrap();
             let mut transact = Transact::writes([WriteOp::Set { key, value, expiry }]);
             change(&mut transact);
-            let (session, sequence) = (SessionId::new(9), number.into());
+            let session = SessionId::new(9);
+            let sequence = number.into();
             let request = Some(RequestId { session, sequence, acknowledged: 0 });
             Entry { request, command: Command::Transact(transact), ..entry(0) }
         };

@@ -77,7 +77,7 @@ pub enum Outcome {
         bytes: u64,
     },
     /// The alias points to the component.
-    Pointed,
+    AliasSet,
     /// The alias was removed or did not exist.
     NameRemoved {
         /// True if the alias existed.

@@ -76,7 +76,8 @@ impl Histogram {
             None => 0,
             Some(bucket @ 0..4) => bucket as u64,
             Some(bucket) => {
-                let (power, step) = (bucket as u32 / 4 - 1, bucket as u64 % 4);
+                let power = bucket as u32 / 4 - 1;
+                let step = bucket as u64 % 4;
                 (5 + step).checked_shl(power).map_or(u64::MAX, |end| end.wrapping_sub(1))
             }
         }

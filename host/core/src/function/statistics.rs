@@ -33,7 +33,8 @@ pub struct FunctionStatistics {
 impl FunctionStatistics {
     /// Creates empty statistics.
     pub fn new(component: ComponentHash, function: String) -> Self {
-        let (fuel, micros) = (Histogram::default(), Histogram::default());
+        let fuel = Histogram::default();
+        let micros = Histogram::default();
         Self { component, function, returned: 0, aborted: 0, faulted: vec![], fuel, micros }
     }
 

@@ -33,7 +33,7 @@ impl fmt::Display for RequestId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TxnId {
     /// Entry time of the coordinator's shard when the attempt began.
-    pub begun: Timestamp,
+    pub started: Timestamp,
     /// The shard that decides the transaction's outcome.
     pub coordinator: ShardId,
     /// A random number that distinguishes attempts with the same start time.
@@ -42,6 +42,6 @@ pub struct TxnId {
 
 impl fmt::Display for TxnId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{:016x}", self.coordinator, self.begun, self.nonce)
+        write!(f, "{}/{}/{:016x}", self.coordinator, self.started, self.nonce)
     }
 }

@@ -38,7 +38,8 @@ pub fn escape(bytes: &[u8]) -> String {
 
 /// Decodes an escaped string to bytes.
 pub fn unescape(text: &str) -> Result<Vec<u8>, EscapeError> {
-    let (mut bytes, mut rest) = (vec![], text.as_bytes());
+    let mut bytes = vec![];
+    let mut rest = text.as_bytes();
     while let [first, behind @ ..] = rest {
         rest = match first {
             b'\\' => read_escape(behind, &mut bytes)?,

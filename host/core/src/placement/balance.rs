@@ -67,7 +67,8 @@ impl Placement {
     /// Adds replicas on live nodes to the shard at index `at`, up to the replication factor.
     pub(super) fn fill(&mut self, at: usize, alive: &BTreeSet<NodeId>) {
         while self.shards[at].target.len() < usize::from(self.factor) {
-            let (counts, shard) = (self.counts(), &self.shards[at]);
+            let counts = self.counts();
+            let shard = &self.shards[at];
             let cost = |node: &NodeId| {
                 let excess = self.excess(&with(&shard.target, *node));
                 (excess, !shard.now.contains(node), counts[node])
@@ -82,7 +83,8 @@ impl Placement {
     /// replicas are dropped first, so a shard that has a quorum keeps it.
     pub(super) fn trim(&mut self, at: usize, alive: &BTreeSet<NodeId>) {
         while self.shards[at].target.len() > usize::from(self.factor) {
-            let (counts, target) = (self.counts(), &self.shards[at].target);
+            let counts = self.counts();
+            let target = &self.shards[at].target;
             let cost = |node: &NodeId| {
                 let is_needed = alive.contains(node) != is_injected(Bug::KeepDeadReplica);
                 (is_needed, self.excess(&without(target, *node)), Reverse((counts[node], *node)))
@@ -120,7 +122,8 @@ impl Placement {
     /// Returns the moves between live nodes that do not raise the excess of a shard.
     fn balancing_swaps(&self, at: usize, alive: &BTreeSet<NodeId>) -> Vec<Swap> {
         let target = &self.shards[at].target;
-        let (excess, mut swaps) = (self.excess(target), self.swaps(target, alive));
+        let excess = self.excess(target);
+        let mut swaps = self.swaps(target, alive);
         swaps.retain(|swap| swap.excess <= excess && alive.contains(&swap.from));
         swaps
     }

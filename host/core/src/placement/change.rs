@@ -350,7 +350,8 @@ impl Placement {
     }
 
     fn set_leader_zones(&mut self, zones: &[Name]) -> Result<(), PlacementError> {
-        let (known, mut distinct) = (self.zones(), vec![]);
+        let known = self.zones();
+        let mut distinct = vec![];
         for zone in zones {
             ensure!(known.contains_key(zone), NoZoneSnafu { zone: zone.clone() });
             if !distinct.contains(zone) {
@@ -369,7 +370,8 @@ fn majority(
     replicas: &[NodeId],
     alive: &BTreeSet<NodeId>,
 ) -> Result<(), PlacementError> {
-    let (of, working) = (replicas.len(), replicas.iter().filter(|it| alive.contains(it)).count());
+    let of = replicas.len();
+    let working = replicas.iter().filter(|it| alive.contains(it)).count();
     ensure!(2 * working > of, NoMajoritySnafu { node, shard, working, of });
     Ok(())
 }

@@ -132,7 +132,8 @@ impl ShardRouter {
 /// The jump consistent hash algorithm of Lamping and Veach. IEEE 754 double division is bit-exact
 /// on every machine.
 fn jump(mut hash: u64, buckets: u16) -> u16 {
-    let (mut bucket, mut next) = (0i64, 0i64);
+    let mut bucket = 0i64;
+    let mut next = 0i64;
     while next < i64::from(buckets) {
         bucket = next;
         hash = hash.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);

@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn log_is_bounded_and_equals_its_stored_rows() {
-        let (mut log, mut stored) = (CatalogLog::default(), BTreeMap::new());
+        let mut log = CatalogLog::default();
+        let mut stored = BTreeMap::new();
         for time in 1..20_000 {
             log.append(change(time));
             for (row, change) in log.take_changes() {

@@ -51,7 +51,7 @@ struct Part {
     /// The revision of the last change set in this part.
     last: Revision,
     /// The entry time at which this part's first change set was recorded.
-    begun: Timestamp,
+    started: Timestamp,
     /// The entry time at which this part's last change set was recorded.
     ended: Timestamp,
     bytes: u64,
@@ -114,7 +114,7 @@ impl ChangeLog {
         let Retention { ms, bytes: bytes_max } = self.retention;
         let has_capacity = |part: &&mut Part| {
             part.bytes + bytes <= bytes_max / CHANGE_LOG_PARTS
-                && now.since(part.begun) <= ms / CHANGE_LOG_PARTS
+                && now.since(part.started) <= ms / CHANGE_LOG_PARTS
         };
         match self.parts.back_mut().filter(has_capacity) {
             Some(part) => {
@@ -122,13 +122,15 @@ impl ChangeLog {
                 part.bytes += bytes;
             }
             None => {
-                let (last, begun, ended) = (set.revision, now, now);
-                self.parts.push_back(Part { last, begun, ended, bytes });
+                let last = set.revision;
+                let started = now;
+                let ended = now;
+                self.parts.push_back(Part { last, started, ended, bytes });
             }
         }
         self.bytes += bytes;
         self.is_changed = true;
-        self.forget(now);
+        self.compact(now);
     }
 
     /// Discards all change sets up to `revision`, the shard's revision at entry time `now`.
@@ -147,12 +149,12 @@ impl ChangeLog {
             self.begin_after(revision, now);
         }
         self.is_changed = true;
-        self.forget(now);
+        self.compact(now);
     }
 
     /// Enforces retention at entry time `now`. The newest part may exceed the size limit, so a
     /// large change set can be kept for the full retention period.
-    pub fn forget(&mut self, now: Timestamp) {
+    pub fn compact(&mut self, now: Timestamp) {
         let Retention { ms, bytes } = self.retention;
         while let Some(oldest) = self.parts.front().copied()
             && (now.since(oldest.ended) > ms || (self.bytes > bytes && self.parts.len() > 1))
@@ -185,7 +187,8 @@ mod tests {
 
     /// A change set of about a kilobyte.
     fn set(revision: u64, time: u64) -> ChangeSet {
-        let (revision, time) = (Revision::new(revision), Timestamp::new(time));
+        let revision = Revision::new(revision);
+        let time = Timestamp::new(time);
         let after = Image {
             value: Some(Value::new(vec![0; 1000]).unwrap()),
             version: Version::new(1),
@@ -194,7 +197,8 @@ mod tests {
             lease: LeaseId::NONE,
         };
         let change = Change { key: Key::try_from("k").unwrap(), before: None, after: Some(after) };
-        let (shard, cause) = (ShardId::new(0), Cause::Transaction { caller: Caller::LOCAL });
+        let shard = ShardId::new(0);
+        let cause = Cause::Transaction { caller: Caller::LOCAL };
         ChangeSet { shard, revision, time, cause, changes: vec![change] }
     }
 
@@ -226,14 +230,15 @@ mod tests {
             log.record(&set(revision, revision), Timestamp::new(revision));
         }
         assert!((3990..=4000).contains(&log.horizon().get()), "{:?}", log.horizon());
-        log.forget(Timestamp::new(6001));
+        log.compact(Timestamp::new(6001));
         assert_eq!((log.horizon(), log.status().bytes), (Revision::new(5000), 0));
     }
 
     #[test]
     fn reenabled_change_log_starts_at_the_current_revision() {
         let mut log = log(1000, 1000);
-        let (off, on) = (Retention { ms: 0, bytes: 1 }, Retention::default());
+        let off = Retention { ms: 0, bytes: 1 };
+        let on = Retention::default();
         log.retain(off, Revision::new(7), Timestamp::new(7));
         assert!(!log.is_on());
         log.retain(on, Revision::new(9), Timestamp::new(9));

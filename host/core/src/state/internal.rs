@@ -143,7 +143,8 @@ pub(super) fn index_prefix(kind: Kind, owner: Owner) -> Vec<u8> {
 }
 
 fn index_key(kind: Kind, owner: Owner, key: &Key, due: Timestamp) -> Result<Key, HostError> {
-    let (due, rest) = (due.get().to_be_bytes(), &key.as_bytes()[INTERNAL_PREFIX.len() + 1..]);
+    let due = due.get().to_be_bytes();
+    let rest = &key.as_bytes()[INTERNAL_PREFIX.len() + 1..];
     Key::new([&index_prefix(kind, owner)[..], &due, rest].concat())
         .map_err(|error| HostError::new(READING, error))
 }

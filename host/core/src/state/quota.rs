@@ -92,7 +92,8 @@ impl Quota {
         if router.range_shard(&self.prefix.prefix_range()).is_some() {
             return self.limit;
         }
-        let (shards, shard) = (u64::from(router.shards()), u64::from(shard.get()));
+        let shards = u64::from(router.shards());
+        let shard = u64::from(shard.get());
         let share = |limit: u64| limit / shards + u64::from(shard < limit % shards);
         QuotaLimit { keys: self.limit.keys.map(share), bytes: self.limit.bytes.map(share) }
     }
@@ -100,7 +101,8 @@ impl Quota {
     /// Counts the next batch of keys and returns the updated quota.
     pub(crate) fn count_next(&self, view: &dyn View) -> Result<Quota, HostError> {
         let Some(start) = self.cursor.clone() else { return Ok(self.clone()) };
-        let (mut found, mut cursor) = (Amount::default(), None);
+        let mut found = Amount::default();
+        let mut cursor = None;
         view.scan(&KeyRange { start, ..self.prefix.prefix_range() }, false, &mut |key, record| {
             if found.keys < QUOTA_COUNT_KEYS_MAX && found.bytes < QUOTA_COUNT_BYTES_MAX {
                 found = found.plus(Amount::of(key, Some(&record.value)));
@@ -135,7 +137,8 @@ impl Quotas {
 
     /// Returns the quotas that apply to a key, longest prefix first.
     pub fn over(&self, key: &[u8]) -> Vec<&Quota> {
-        let (mut found, mut upper) = (vec![], Bound::Included(key));
+        let mut found = vec![];
+        let mut upper = Bound::Included(key);
         let last = |upper| self.by_prefix.range::<[u8], _>((Bound::Unbounded, upper)).next_back();
         while let Some((prefix, quota)) = last(upper) {
             // Any remaining quota that matches the key must be a prefix of the bytes that the key
@@ -175,7 +178,8 @@ impl Quotas {
     /// Updates quota usage for a write, given the key's old and new values.
     pub(crate) fn record(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
         let key = key.as_bytes();
-        let (before, after) = (Amount::of(key, before), Amount::of(key, after));
+        let before = Amount::of(key, before);
+        let after = Amount::of(key, after);
         if before == after {
             return;
         }

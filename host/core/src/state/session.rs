@@ -97,7 +97,7 @@ pub enum RequestStatus {
     /// The request was applied, with this outcome.
     Repeat(ByteView),
     /// The request is too old, and its outcome has been discarded.
-    Forgotten,
+    Expired,
     /// The session does not exist or belongs to another client.
     NoSession,
 }
@@ -150,10 +150,10 @@ impl Sessions {
         let session = self.by_id.get(&request.session).filter(|s| s.caller == *caller);
         let Some(session) = session else { return RequestStatus::NoSession };
         if request.sequence <= session.floor {
-            return RequestStatus::Forgotten;
+            return RequestStatus::Expired;
         }
         match session.find(request.sequence) {
-            Ok(at) if session.outcomes[at].encoded.is_empty() => RequestStatus::Forgotten,
+            Ok(at) if session.outcomes[at].encoded.is_empty() => RequestStatus::Expired,
             Ok(at) => RequestStatus::Repeat(session.outcomes[at].encoded.clone()),
             Err(_) => RequestStatus::New,
         }
@@ -166,7 +166,8 @@ impl Sessions {
         // The request itself may have closed its session.
         let Some(session) = self.by_id.get_mut(&id) else { return };
         debug_assert!(sequence > session.floor, "the request was checked to be new");
-        let (owner, bytes_before) = (session.owner, session.bytes);
+        let owner = session.owner;
+        let bytes_before = session.bytes;
         if session.used != now {
             self.by_age.remove(&(session.used, id, owner));
             self.by_age.insert((now, id, owner));
@@ -175,9 +176,9 @@ impl Sessions {
         session.insert(KeptOutcome { sequence, encoded: outcome, is_stored: false });
         // Do not raise the floor past this request, even if the client acknowledges sequence
         // numbers that it has not used yet.
-        session.forget_to(acknowledged.saturating_sub(1).min(sequence.saturating_sub(1)));
+        session.expire_to(acknowledged.saturating_sub(1).min(sequence.saturating_sub(1)));
         while session.outcomes.len() > SESSION_WINDOW {
-            session.forget_to(session.outcomes[0].sequence);
+            session.expire_to(session.outcomes[0].sequence);
         }
         // Discard the largest outcomes without raising the floor. Raising it would reject requests
         // with lower sequence numbers that have not arrived yet.
@@ -290,7 +291,7 @@ impl Session {
     }
 
     /// Raises the floor to `floor` and drops the outcomes up to it.
-    fn forget_to(&mut self, floor: u64) {
+    fn expire_to(&mut self, floor: u64) {
         if floor <= self.floor {
             return;
         }
@@ -325,7 +326,7 @@ mod tests {
             RequestStatus::Repeat(ByteView::new(b"one"))
         );
         sessions.keep(&request(2, 2), Timestamp::new(2), ByteView::new(b"two"));
-        assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::Forgotten);
+        assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::Expired);
         assert_eq!(
             sessions.status(&request(2, 0), &Caller::LOCAL),
             RequestStatus::Repeat(ByteView::new(b"two"))
@@ -342,7 +343,7 @@ mod tests {
         let status = |sequence| sessions.status(&request(sequence, 0), &Caller::LOCAL);
         assert_eq!(status(1), RequestStatus::New);
         assert_eq!(status(2), RequestStatus::Repeat(ByteView::new(b"small")));
-        assert_eq!(status(3), RequestStatus::Forgotten);
+        assert_eq!(status(3), RequestStatus::Expired);
         assert!(sessions.bytes.total() <= SESSION_BYTES_MAX);
     }
 
@@ -352,13 +353,13 @@ mod tests {
         for sequence in 1..=SESSION_WINDOW as u64 + 1 {
             sessions.keep(&request(sequence, 0), Timestamp::new(1), ByteView::new(b"x"));
         }
-        assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::Forgotten);
+        assert_eq!(sessions.status(&request(1, 0), &Caller::LOCAL), RequestStatus::Expired);
         assert!(matches!(
             sessions.status(&request(2, 0), &Caller::LOCAL),
             RequestStatus::Repeat(_)
         ));
         sessions.keep(&request(9_999, 0), Timestamp::new(1), vec![0; SESSION_BYTES_MAX].into());
-        assert_eq!(sessions.status(&request(1_000, 0), &Caller::LOCAL), RequestStatus::Forgotten);
+        assert_eq!(sessions.status(&request(1_000, 0), &Caller::LOCAL), RequestStatus::Expired);
         assert!(matches!(
             sessions.status(&request(9_999, 0), &Caller::LOCAL),
             RequestStatus::Repeat(_)

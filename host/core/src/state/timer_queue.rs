@@ -61,7 +61,8 @@ impl TimerQueue {
 
     /// Returns the owners that have timers.
     pub fn owners(view: &dyn View) -> Result<Vec<Owner>, HostError> {
-        let (total, mut owners) = (usage_key(Kind::Timer, None), vec![]);
+        let total = usage_key(Kind::Timer, None);
+        let mut owners = vec![];
         view.scan(&KeyRange::prefix(total.clone()).after(&total), false, &mut |key, _| {
             owners.extend(key.last_chunk().map(|owner| Owner::new(u64::from_be_bytes(*owner))));
             true
@@ -78,7 +79,8 @@ impl TimerQueue {
         max: usize,
     ) -> Result<Vec<QueuedTimer>, HostError> {
         let end = KeyRange::prefix(self.position(until.unwrap_or(FAILED))).end;
-        let (range, mut found) = (KeyRange { start: self.start.clone(), end }, vec![]);
+        let range = KeyRange { start: self.start.clone(), end };
+        let mut found = vec![];
         if range.is_empty() {
             return Ok(found);
         }
@@ -120,7 +122,8 @@ impl QueuedTimer {
     pub fn load(&self, view: &dyn View) -> Result<(Timer, TimerRun), HostError> {
         let record = indexed(view, &self.key)?;
         let timer = Timer::decode(&record.value)?;
-        let (key, scope) = (self.key.clone(), Some(timer.call.scope.clone()));
+        let key = self.key.clone();
+        let scope = Some(timer.call.scope.clone());
         Ok((timer, TimerRun { key, revision: record.mod_revision, scope }))
     }
 }
@@ -136,7 +139,9 @@ impl TimerPage {
         if let Some(after) = after {
             range.start = range.after(after).start.max(range.start);
         }
-        let (mut values, mut bytes, mut next) = (vec![], 0, None);
+        let mut values = vec![];
+        let mut bytes = 0;
+        let mut next = None;
         let mut visit = |key: &[u8], record: Record| {
             bytes += record.value.as_bytes().len();
             values.push(record.value);

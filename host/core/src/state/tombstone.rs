@@ -51,7 +51,7 @@ impl Tombstones {
     }
 
     /// Discards the tombstones up to `horizon`.
-    pub fn forget(&mut self, horizon: Revision) {
+    pub fn compact(&mut self, horizon: Revision) {
         self.horizon = self.horizon.max(horizon);
     }
 

@@ -197,7 +197,8 @@ mod tests {
         };
         let set = WriteOp::set(key.clone(), value.clone());
         let expire = WriteOp::Expire { key: key.clone(), expiry: Expiry::Never };
-        let (created, absent) = (written(None), Version::ABSENT);
+        let created = written(None);
+        let absent = Version::ABSENT;
         assert_eq!(set.version_after(absent), created.version);
         assert_eq!(expire.version_after(absent), absent, "nothing happens");
         let again = written(Some(&created)).version;

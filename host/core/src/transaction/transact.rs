@@ -57,9 +57,11 @@ impl Transact {
     pub fn check(&self) -> Result<(), Refusal> {
         let is_get = |operation: &&Operation| matches!(operation, Operation::Get(_));
         let gets = self.operations().filter(is_get).count();
-        let (reads, writes) = (self.reads.len() + gets, self.operations().count() - gets);
+        let reads = self.reads.len() + gets;
+        let writes = self.operations().count() - gets;
         if reads + writes > TXN_OPS_MAX {
-            let (reads, writes) = (reads as u64, writes as u64);
+            let reads = reads as u64;
+            let writes = writes as u64;
             return Err(Refusal::TooManyReadsAndWrites { reads, writes });
         }
         let bytes: usize = self.operations().map(Operation::bytes).sum();

@@ -138,7 +138,7 @@ pub struct Decide {
     /// entry time advances to that timestamp.
     pub decision: Decision,
     /// The reply to the client if the transaction commits.
-    pub answer: CommitReply,
+    pub response: CommitReply,
 }
 
 /// Third step, on a participant: applies the decision and releases the locks. Has no effect if the

@@ -221,7 +221,7 @@ impl Locks {
 
     /// True if an attempt is too old to be prepared here, at entry time `now`.
     pub fn is_too_old(txn: &TxnId, now: Timestamp) -> bool {
-        now.since(txn.begun) > TXN_AGE_MS_MAX
+        now.since(txn.started) > TXN_AGE_MS_MAX
     }
 
     /// Discards aborted attempts that are too old to be prepared.

@@ -44,7 +44,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn number(&mut self) -> Result<u64, ValError> {
-        let (mut number, mut shift) = (0u64, 0);
+        let mut number = 0u64;
+        let mut shift = 0;
         loop {
             let byte = self.byte()?;
             let part = u64::from(byte & 0x7f);

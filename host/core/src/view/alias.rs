@@ -27,7 +27,7 @@ pub struct Alias {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Canary {
     /// The canary component and the client that configured it.
-    pub pointed: AliasTarget,
+    pub target: AliasTarget,
     /// The percentage of key tags whose calls are routed to the canary, capped at 100.
     pub percent: u8,
 }
@@ -54,7 +54,7 @@ impl AliasTarget {
 
 impl Alias {
     /// Returns the current component.
-    pub fn now(&self) -> &AliasTarget {
+    pub fn current(&self) -> &AliasTarget {
         self.history.last().expect("an alias always has a target")
     }
 
@@ -66,14 +66,14 @@ impl Alias {
     /// Resolves the target for a call with this key.
     pub fn target(&self, name: &Name, key: &Key) -> &AliasTarget {
         match &self.canary {
-            Some(canary) if canary_bucket(name, key) < canary.percent => &canary.pointed,
-            _ => self.now(),
+            Some(canary) if canary_bucket(name, key) < canary.percent => &canary.target,
+            _ => self.current(),
         }
     }
 
     /// Returns the previous, current and canary targets.
     pub fn targets(&self) -> impl Iterator<Item = &AliasTarget> {
-        self.history.iter().chain(self.canary.iter().map(|canary| &canary.pointed))
+        self.history.iter().chain(self.canary.iter().map(|canary| &canary.target))
     }
 
     /// Returns the components of [`Self::targets`], possibly with duplicates.
@@ -92,6 +92,8 @@ impl Alias {
 fn canary_bucket(name: &Name, key: &Key) -> u8 {
     let of_name = seahash::hash(name.as_str().as_bytes());
     // The other seeds are those of SeaHash's reference implementation.
-    let (b, c, d) = (0xb480_a793_d8e6_c86c, 0x6fe2_e5aa_f078_ebc9, 0x14f9_94a4_c525_9381);
+    let b = 0xb480_a793_d8e6_c86c;
+    let c = 0x6fe2_e5aa_f078_ebc9;
+    let d = 0x14f9_94a4_c525_9381;
     (seahash::hash_seeded(tag(key.as_bytes()), of_name, b, c, d) % 100) as u8
 }

@@ -31,14 +31,14 @@ fn list_starts_with_existing_keys_and_keeps_an_administrator() {
     assert_eq!(change(role("till", &["call:shop"]), 1), Ok(false), "a repeat changes nothing");
     assert_eq!(change(set("till-1", 3, &["till"]), 1), Ok(true));
     assert_eq!(
-        change(AccessChange::RemovePrincipal { principal: name("founder") }, 1),
+        change(AccessChange::RemovePrincipal { principal: name("root") }, 1),
         Err(AccessError::Own)
     );
     assert_eq!(change(role("admin", &["read"]), 1), Err(AccessError::Own));
-    assert_eq!(change(AccessChange::RemovePrincipal { principal: name("founder") }, 2), Ok(true));
-    assert_eq!(change(AccessChange::RemovePrincipal { principal: name("founder") }, 2), Ok(false));
+    assert_eq!(change(AccessChange::RemovePrincipal { principal: name("root") }, 2), Ok(true));
+    assert_eq!(change(AccessChange::RemovePrincipal { principal: name("root") }, 2), Ok(false));
     // A node is not a principal, so it may remove the last administrator.
-    assert_eq!(change(AccessChange::RemovePrincipal { principal: name("founder-2") }, 9), Ok(true));
+    assert_eq!(change(AccessChange::RemovePrincipal { principal: name("root-2") }, 9), Ok(true));
     assert_eq!(list.events.len(), 4);
     assert_eq!(list.events[1].what, format!("principal till-1, roles till, key {}", caller(3)));
 }
@@ -48,7 +48,7 @@ fn built_in_role_can_be_extended_but_not_restricted_or_removed() {
     let mut list = AccessList::bootstrap([caller(1)]);
     let mut change = |change| list.change(&change, caller(1), Timestamp::new(1));
     change(role("root", &["admin"])).unwrap();
-    change(set("founder", 1, &["root"])).unwrap();
+    change(set("root", 1, &["root"])).unwrap();
     for refused in [role("admin", &["read"]), AccessChange::RemoveRole { role: name("admin") }] {
         assert_eq!(change(refused), Err(AccessError::BuiltInRole));
     }
@@ -65,14 +65,14 @@ fn access_list_changes_are_atomic() {
         assert_eq!(list, before);
     };
     refused(set("new", 2, &["none"]), "role none: create it with");
-    refused(set("new", 1, &["admin"]), "public key already belongs to principal founder");
-    refused(set("founder", 2, &["admin"]), "founder already exists with a different public key");
+    refused(set("new", 1, &["admin"]), "public key already belongs to principal root");
+    refused(set("root", 2, &["admin"]), "root already exists with a different public key");
     refused(set("new", 2, &[]), "a principal must have roles");
     refused(set("new", 0, &["admin"]), "invalid client public key");
     refused(role("new", &[]), "a role must have permissions");
     refused(
         AccessChange::RemoveRole { role: name("admin") },
-        "role admin is still assigned to founder",
+        "role admin is still assigned to root",
     );
     let (principal, roles) = (name("nobody"), vec![name("admin")]);
     refused(
@@ -127,7 +127,7 @@ fn principal_has_the_permissions_of_its_roles_until_it_expires() {
     let held = &list.principals[&name("p")];
     assert_eq!((held.roles.len(), held.until, held.budget), (1, None, Some(7)));
     assert_eq!(list.events.last().unwrap().what, "principal p, roles a, no expiration");
-    assert_eq!(list.events.last().unwrap().by, "founder");
+    assert_eq!(list.events.last().unwrap().by, "root");
 }
 
 #[test]
@@ -154,13 +154,13 @@ fn rotation_keeps_the_old_key_for_the_overlap() {
     let (mut list, now) = (AccessList::bootstrap([caller(1), caller(2)]), Timestamp::new(1_000));
     let rotate = |list: &mut AccessList, key, overlap_ms, by| {
         let change =
-            AccessChange::RotateKey { principal: name("founder-2"), key: caller(key), overlap_ms };
+            AccessChange::RotateKey { principal: name("root-2"), key: caller(key), overlap_ms };
         list.change(&change, caller(by), now)
     };
     assert_eq!(rotate(&mut list, 3, 500, 2), Err(AccessError::Own));
     assert!(matches!(rotate(&mut list, 1, 500, 1), Err(AccessError::KnownKey { .. })));
     assert_eq!((rotate(&mut list, 3, 500, 1), rotate(&mut list, 3, 900, 1)), (Ok(true), Ok(false)));
-    let keys = |list: &AccessList| list.principals[&name("founder-2")].keys().collect::<Vec<_>>();
+    let keys = |list: &AccessList| list.principals[&name("root-2")].keys().collect::<Vec<_>>();
     assert_eq!(keys(&list), [(caller(3), None), (caller(2), Some(now.after(500)))]);
     assert!(matches!(rotate(&mut list, 4, 500, 1), Err(AccessError::Rotating { .. })));
     assert_eq!(rotate(&mut list, 3, 0, 3), Ok(true));

@@ -91,7 +91,7 @@ fn quota_counts_existing_keys_incrementally_during_writes() {
 
 #[test]
 fn quota_reserves_space_for_a_prepared_transaction() {
-    let txn = |nonce| TxnId { begun: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };
+    let txn = |nonce| TxnId { started: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };
     let prepare = |shard: &mut Shard, nonce, key| {
         let otherwise = Some(vec![set(key, "").into(), set(&format!("b{nonce}"), "").into()]);
         let part = Transact { otherwise, ..Transact::default() };

@@ -93,7 +93,7 @@ fn tenant_is_limited_to_a_quarter_of_the_leases_even_across_shards() {
             aspen_core::state::LeaseImage { lease, ttl_ms: 1, due, is_private: false, owner };
         shard.model.resident_mut().leases.grant(image);
     }
-    let txn = |nonce| TxnId { begun: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };
+    let txn = |nonce| TxnId { started: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };
     let prepare = |nonce, text| {
         let part = Transact { then: vec![put(text, Expiry::After(9_000))], ..Transact::default() };
         Command::Prepare(Prepare { txn: txn(nonce), part, owner })
@@ -151,8 +151,8 @@ fn tenant_is_limited_to_a_quarter_of_the_catalog_until_released() {
     }
     assert_eq!(upload(shard, "more", "0"), over(Resource::Names));
     assert_eq!(upload(shard, "n0", "more"), over(Resource::Components));
-    let begun = [0, 1, 2].map(|byte| shard.run(part(&vec![byte; 9].into(), 0)));
-    assert_eq!(begun[2], over(Resource::Uploads));
+    let started = [0, 1, 2].map(|byte| shard.run(part(&vec![byte; 9].into(), 0)));
+    assert_eq!(started[2], over(Resource::Uploads));
     operate(shard, vec![put("k", Expiry::After(9_000))]);
     assert!(matches!(upload(act(shard, "ada"), "more", "more"), Outcome::Uploaded { .. }));
     for leases in [false, true] {
@@ -200,7 +200,7 @@ fn function_touches_only_the_keys_of_its_deployer() {
     deploy(shard, &["*"], &[]);
     assert!(is_refused(shard, call_by_name("mine")), "a write");
     upload(shard, "mine", "newer");
-    assert!(shard.model.alias(&name("mine")).unwrap().unwrap().now().deployer.is_none());
+    assert!(shard.model.alias(&name("mine")).unwrap().unwrap().current().deployer.is_none());
     shard.run(Command::Point {
         name: name("mine"),
         component: ComponentHash::of(b"code"),
@@ -220,5 +220,5 @@ fn rollback_does_not_inherit_the_key_scope_of_a_canary() {
     let canary = Some((component, 5));
     act(shard, "eve").run(Command::Canary { name: name("app"), canary, source: None });
     act(shard, "admin").run(Command::Point { name: name("app"), component, source: None });
-    assert_eq!(shard.model.alias(&name("app")).unwrap().unwrap().now().owner(), owner("ada"));
+    assert_eq!(shard.model.alias(&name("app")).unwrap().unwrap().current().owner(), owner("ada"));
 }

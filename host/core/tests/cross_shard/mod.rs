@@ -33,7 +33,7 @@ pub fn set(key: &Key, value: &str) -> Operation {
 }
 
 pub fn txn(nonce: u64) -> TxnId {
-    TxnId { begun: Timestamp::new(1_000), coordinator: ShardId::new(0), nonce }
+    TxnId { started: Timestamp::new(1_000), coordinator: ShardId::new(0), nonce }
 }
 
 #[derive(Clone)]
@@ -91,8 +91,11 @@ impl World {
             let held: Vec<_> =
                 locks.all_prepared().map(|(txn, held)| (*txn, held.prepare_id)).collect();
             for (txn, prepare_id) in held {
-                let decide =
-                    Decide { txn, decision: Decision::Abort, answer: CommitReply::Results(vec![]) };
+                let decide = Decide {
+                    txn,
+                    decision: Decision::Abort,
+                    response: CommitReply::Results(vec![]),
+                };
                 let asked = self.one(txn.coordinator.get(), Command::Decide(decide));
                 let Outcome::Decided(decision) = asked else { panic!("{asked:?}") };
                 let finish = decision.finish(txn, ShardId::new(shard), prepare_id);
@@ -127,10 +130,10 @@ impl Attempt {
         world: World,
         nonce: u64,
         transact: &Transact,
-        answer: Option<CommitReply>,
+        response: Option<CommitReply>,
     ) -> Self {
         let split = Split::new(&router(), transact).unwrap();
-        let coordinator = Coordinator::new(txn(nonce), split, answer);
+        let coordinator = Coordinator::new(txn(nonce), split, response);
         let request = RequestId { session: SessionId::new(1), sequence: 1, acknowledged: 0 };
         let in_flight = coordinator.begin();
         Self { world, coordinator: Some(coordinator), request, in_flight, reply: None }

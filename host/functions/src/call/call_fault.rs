@@ -84,7 +84,7 @@ pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String
             match slots_exceeded(frames.map(|at| (at.module().name(), at.func_name()))) {
                 Some(slots) => Some(format!("call stack overflow: exceeded {slots} slots")),
                 None if state.has_logged_cause || state.is_refused_memory => None,
-                None => running_functions(error).map(|place| format!("aborted {place}")),
+                None => running_functions(error).map(|location| format!("aborted {location}")),
             }
         }
         Some(Trap::MemoryOutOfBounds) => {

@@ -97,8 +97,8 @@ pub enum ComponentError {
     #[snafu(display("component exports no functions"))]
     NoFunction,
     /// A function that cannot be called.
-    #[snafu(display("function {function:?} cannot be called: {why}"))]
-    Unsupported { function: String, why: &'static str },
+    #[snafu(display("function {function:?} cannot be called: {reason}"))]
+    Unsupported { function: String, reason: &'static str },
 }
 
 /// Returns `TooMuch` if `found` is above `limit`.

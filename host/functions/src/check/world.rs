@@ -91,7 +91,8 @@ pub(super) fn exports(
         let Some(ComponentEntityType::Func(id)) = item.map(|item| item.ty) else { continue };
         at_most("bytes in a function name", name.len() as u64, NAME_BYTES_MAX)?;
         let found = signature(types, name, id);
-        let function = found.map_err(|why| UnsupportedSnafu { function: name, why }.build())?;
+        let function =
+            found.map_err(|reason| UnsupportedSnafu { function: name, reason }.build())?;
         functions.push(function);
     }
     functions.sort_by(|a, b| a.name.cmp(&b.name));
@@ -110,7 +111,7 @@ pub(super) fn read_routing(
             let at = functions.binary_search_by(|it| it.name.as_str().cmp(function));
             let at = at.map_err(|_| "it has a routing declaration but is not exported");
             let declared = at.and_then(|at| functions[at].declare(directives));
-            declared.map_err(|why| UnsupportedSnafu { function, why }.build())?;
+            declared.map_err(|reason| UnsupportedSnafu { function, reason }.build())?;
         }
     }
     Ok(())

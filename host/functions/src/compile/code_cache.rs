@@ -147,7 +147,8 @@ impl Entry {
 
     fn load(&self) -> Option<Vec<u8>> {
         let mut file = self.dir.file(&self.name("code"), OFlags::RDONLY).ok()?;
-        let (mut checksum, mut code) = ([0; blake3::OUT_LEN], vec![]);
+        let mut checksum = [0; blake3::OUT_LEN];
+        let mut code = vec![];
         file.read_exact(&mut checksum).and_then(|()| file.read_to_end(&mut code)).ok()?;
         if self.checksum(&code) != checksum {
             tracing::warn!(key = %self.key, "cached code is corrupt; recompiling");

@@ -127,7 +127,8 @@ impl Compiler {
         };
         let reusable = Reusable::new(self.class, &component, &exports).map(Arc::new);
         let functions = manifest.functions.iter().cloned().chain(migrations);
-        let (class, functions) = (self.class, functions.filter_map(function).collect());
+        let class = self.class;
+        let functions = functions.filter_map(function).collect();
         let tables =
             (!tables.is_empty()).then(|| tables.into_iter().map(DeclaredTable::new).collect());
         Ok(Some(ReadyComponent {

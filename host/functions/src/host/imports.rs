@@ -224,8 +224,10 @@ type TimerArgs = (WasmList<u8>, u64, Option<u64>, WasmStr, WasmList<u8>);
 fn set_timer(mut ctx: Ctx<'_>, args: TimerArgs) -> wasmtime::Result<()> {
     let (name, at_ms, every_ms, function, args) = args;
     charge(&mut ctx, TIMER_FUEL, name.len() + args.len())?;
-    let (host, mut fuel) = (ctx.data(), ctx.get_fuel()?);
-    let (name, function) = (host.key(name.as_le_slice(&ctx))?, function.to_str(&ctx)?);
+    let host = ctx.data();
+    let mut fuel = ctx.get_fuel()?;
+    let name = host.key(name.as_le_slice(&ctx))?;
+    let function = function.to_str(&ctx)?;
     let call = metered_call(&host.manifest, name, &function, args.as_le_slice(&ctx), &mut fuel)?;
     let new = NewTimer { call, first: FirstRun::At(Timestamp::new(at_ms)), every_ms };
     let timer = Timer::new(new, host.caller, Timestamp::new(host.time_ms)).map_err(invalid)?;

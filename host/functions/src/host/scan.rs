@@ -137,7 +137,8 @@ mod tests {
     fn stored(keys: &[&str]) -> Model {
         let mut model = Model::new();
         for name in keys {
-            let (version, revision) = (Version::new(3), Revision::new(2));
+            let version = Version::new(3);
+            let revision = Revision::new(2);
             let record = Record {
                 value: value("old"),
                 version,
@@ -152,7 +153,8 @@ mod tests {
 
     fn keys(page: &ScanPage) -> String {
         let keys = page.items.iter().map(|(key, record)| {
-            let (key, value) = (key.escape_ascii(), record.value.as_bytes().escape_ascii());
+            let key = key.escape_ascii();
+            let value = record.value.as_bytes().escape_ascii();
             format!("{key}={value}v{} ", record.version.get())
         });
         keys.collect::<String>() + if page.more { "more" } else { "" }

@@ -75,12 +75,14 @@ pub(super) fn execute(
     let mut fuel = Meter(ctx.get_fuel()?);
     fuel.charge(HOST_CALL_FUEL, input.len())?;
     fuel.charge_values(input.as_le_slice(&ctx))?;
-    let (name, tables) = (name.to_str(&ctx)?, ctx.data().tables.clone().unwrap_or_default());
+    let name = name.to_str(&ctx)?;
+    let tables = ctx.data().tables.clone().unwrap_or_default();
     let Some(position) = tables.iter().position(|table| table.schema.name == name) else {
         let message = format!("the component does not declare table {name:.64}");
         return Err(CallStop::Table(TableErrorKind::Schema.error(message)).into());
     };
-    let (table, input) = (&tables[position], input.as_le_slice(&ctx).to_vec());
+    let table = &tables[position];
+    let input = input.as_le_slice(&ctx).to_vec();
     let mut store = Access { call: ctx.data_mut(), fuel: &mut fuel, table, position };
     let result = guest::execute(&mut store, &table.schema, OPERATIONS[operation as usize], &input);
     let result = deliver(result, &mut fuel);

@@ -61,7 +61,8 @@ impl<'a> Reader<'a> {
         let found = self.find(manifest.functions.iter().map(|it| &*it.name), function);
         let unknown = || format!("the component exports no function {function:.NAME_BYTES_MAX$}");
         let signature = &manifest.functions[found.ok_or_else(unknown)?];
-        let (function, params) = (&signature.name, &signature.params);
+        let function = &signature.name;
+        let params = &signature.params;
         match self.token() {
             Some(Token::Array(count)) if count == params.len() => {}
             Some(Token::Null) if params.is_empty() => {}
@@ -184,7 +185,8 @@ impl<'a> Reader<'a> {
 
     /// Returns the position of the name that equals `given`, or else of the only one that matches.
     fn find<'n>(&mut self, names: impl Iterator<Item = &'n str>, given: &str) -> Option<usize> {
-        let (mut exact, mut similar) = (None, vec![]);
+        let mut exact = None;
+        let mut similar = vec![];
         for (at, name) in names.enumerate() {
             self.charge(BYTE_FUEL * (name.len() + given.len()) as u64)?;
             exact = exact.or((name == given).then_some(at));
@@ -269,7 +271,8 @@ mod tests {
 
     #[test]
     fn values_of_every_sdk_are_converted_exactly_or_rejected() {
-        let (seven, val) = (Unsigned(7), || Val::U8(7));
+        let seven = Unsigned(7);
+        let val = || Val::U8(7);
         let bad: [&[_]; 4] = [&[Unsigned(256)], &[Negative(0)], &[Float(7.5)], &[Text("7")]];
         check(Type::U8, val(), &[&[seven], &[Float(7.0)]], &bad);
         check(Type::S64, Val::S64(-1), &[&[Negative(0)]], &[&[Float(1e16)], &[Float(f64::NAN)]]);

@@ -133,7 +133,8 @@ impl Reencode for Counter<'_> {
     ) -> Result<(), Error> {
         let function = self.facts.functions[self.next].clone();
         self.next += 1;
-        let (left, share) = (self.facts.globals, function.share());
+        let left = self.facts.globals;
+        let share = function.share();
         let block = self.block_type(&function.results)?;
         let mut out = self.new_function_with_parsed_locals(&body)?;
         let mut sink = out.instructions();

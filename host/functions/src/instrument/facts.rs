@@ -131,7 +131,8 @@ fn function_facts(
 ) -> Result<FunctionFacts, BinaryReaderError> {
     let mut reader = body.get_binary_reader();
     function.read_locals(&mut reader)?;
-    let (mut operands, mut nesting) = (0, 0);
+    let mut operands = 0;
+    let mut nesting = 0;
     let mut operators = OperatorsReader::new(reader);
     while !operators.eof() {
         let (operator, offset) = operators.read_with_offset()?;

@@ -54,7 +54,9 @@ impl ResetExports {
             return Ok(None);
         }
         let mut validator = Validator::new_with_features(features());
-        let (mut types, mut modules, mut instances) = (None, 0, vec![]);
+        let mut types = None;
+        let mut modules = 0;
+        let mut instances = vec![];
         for payload in Parser::new(0).parse_all(component) {
             let payload = payload?;
             match (validator.payload(&payload)?, payload) {
@@ -96,7 +98,8 @@ impl ResetExports {
             add(&mut editor, RESET, None, None, body)?;
         }
         if editor.has_memory {
-            let (mut swap, mut locate) = (Function::new([]), Function::new([]));
+            let mut swap = Function::new([]);
+            let mut locate = Function::new([]);
             let word = MemArg { offset: 0, align: 3, memory_index: 0 };
             swap.instructions().i32_const(0).i64_load(word);
             swap.instructions().i32_const(0).local_get(0).i64_store(word);
@@ -111,10 +114,12 @@ impl ResetExports {
     /// Lifts the added functions and exports them from `component`.
     pub(super) fn extend_component(self, component: &mut Component) {
         let before = self.types.as_ref();
-        let (mut types, mut aliases) = (ComponentTypeSection::new(), ComponentAliasSection::new());
-        let (mut lifts, mut exports) =
-            (CanonicalFunctionSection::new(), ComponentExportSection::new());
-        let (list, mut resets) = (before.component_type_count(), 0..);
+        let mut types = ComponentTypeSection::new();
+        let mut aliases = ComponentAliasSection::new();
+        let mut lifts = CanonicalFunctionSection::new();
+        let mut exports = ComponentExportSection::new();
+        let list = before.component_type_count();
+        let mut resets = 0..;
         types.defined_type().list(PrimitiveValType::U8);
         let word = ComponentValType::from(PrimitiveValType::U64);
         for (at, (instance, name)) in (0..).zip(self.functions) {

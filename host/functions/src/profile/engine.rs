@@ -115,7 +115,8 @@ fn pooling(class: Class) -> PoolingAllocationConfig {
     // Idle instances can occupy every slot, and wasmtime needs spare ones: it claims a slot while
     // unloading a module, and does not search its free lists atomically.
     let slots = 2 * limits.concurrent_calls as u32;
-    let (instances, tables) = (limits.core_instances as u32, limits.tables as u32);
+    let instances = limits.core_instances as u32;
+    let tables = limits.tables as u32;
     let sees_written_pages = PoolingAllocationConfig::is_pagemap_scan_available();
     let keep = if sees_written_pages { KEEP_RESIDENT_BYTES } else { KEEP_RESIDENT_BLIND_BYTES };
     let mut pool = PoolingAllocationConfig::new();

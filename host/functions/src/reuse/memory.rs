@@ -73,7 +73,8 @@ impl TrackedMemory {
             return true;
         }
         // SAFETY: guaranteed by the caller.
-        let (bytes, mut written) = (unsafe { &mut *self.memory }, 0);
+        let bytes = unsafe { &mut *self.memory };
+        let mut written = 0;
         let mut restore = |range, is_zero| {
             written += self.image.restore(bytes, range, is_zero);
             written <= self.image.budget
@@ -102,7 +103,8 @@ impl Image {
     /// Restores a page-aligned range and returns the number of bytes written. If `is_zero` is true,
     /// the blocks that should be zero are assumed to be zero already.
     fn restore(&self, memory: &mut [u8], range: Range<usize>, is_zero: bool) -> usize {
-        let (initial, mut written) = (&self.blocks[range.start / BLOCK_BYTES..], 0);
+        let initial = &self.blocks[range.start / BLOCK_BYTES..];
+        let mut written = 0;
         for (block, initial) in memory[range].chunks_mut(BLOCK_BYTES).zip(initial) {
             match initial {
                 Some(initial) => block.copy_from_slice(initial),
@@ -117,7 +119,8 @@ impl Image {
 
 /// Returns the ranges of a memory of size `bytes` that have never been written.
 fn clean_ranges(pagemap: &Pagemap, bytes: usize) -> Option<Vec<Range<usize>>> {
-    let (mut clean, mut start) = (vec![], 0);
+    let mut clean = vec![];
+    let mut start = 0;
     let is_complete = pagemap.scan(&mut |dirty, _| {
         clean.push(start..dirty.start);
         start = start.max(dirty.end);
@@ -139,7 +142,8 @@ mod tests {
     fn check(modify: impl FnOnce(&mut TrackedMemory, &mut [u8])) {
         let mut aligned = Box::new(Aligned([0; 1 << 16]));
         aligned.0[5_000..9_000].fill(7);
-        let (initial, memory) = (aligned.0.to_vec(), &raw mut aligned.0[..]);
+        let initial = aligned.0.to_vec();
+        let memory = &raw mut aligned.0[..];
         // SAFETY: `aligned` is accessed only through `memory`, by one user at a time.
         unsafe {
             let mut tracked = TrackedMemory::new(memory, Class::Small, &OnceLock::new()).unwrap();

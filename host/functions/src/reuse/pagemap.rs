@@ -59,7 +59,8 @@ struct Region {
 impl Pagemap {
     /// Returns `None` if the kernel cannot scan `memory`, or if `memory` is not page-aligned.
     pub(super) fn open(memory: &mut [u8]) -> Option<Self> {
-        let (file, start) = (File::open("/proc/self/pagemap").ok()?, memory.as_ptr().addr() as u64);
+        let file = File::open("/proc/self/pagemap").ok()?;
+        let start = memory.as_ptr().addr() as u64;
         // One write would make a whole huge page dirty. The advice outlives the instance and splits
         // the mapping whenever a later memory grows, so it is skipped for small memories.
         if memory.len() >= HUGE_PAGE_BYTES {

@@ -156,7 +156,7 @@ fn line(result: &CallResult) -> String {
     line
 }
 
-fn answer(shard: &Shard, component: ComponentHash, case: &Case) -> String {
+fn respond(shard: &Shard, component: ComponentHash, case: &Case) -> String {
     let call = |args: &[Val]| shard.call(component, &case.function, args);
     match &case.ask {
         Ask::Call(args) => {
@@ -189,7 +189,7 @@ fn answer(shard: &Shard, component: ComponentHash, case: &Case) -> String {
 /// Runs every case on one engine and returns the results by name.
 fn run(level: Level, fresh_instances: bool) -> BTreeMap<String, String> {
     let mut shard = shard(Options { level, fresh_instances, ..Options::default() });
-    let (mut answers, mut has_table) = (BTreeMap::new(), false);
+    let (mut responses, mut has_table) = (BTreeMap::new(), false);
     for case in cases() {
         let component = shard.upload(&case.component);
         shard.router = ShardRouter::new(case.shards).unwrap();
@@ -198,16 +198,16 @@ fn run(level: Level, fresh_instances: bool) -> BTreeMap<String, String> {
             tables::populate(&mut shard);
             has_table = true;
         }
-        let answer = answer(&shard, component, &case);
+        let response = respond(&shard, component, &case);
         assert!(
-            answers.insert(case.name.clone(), answer).is_none(),
+            responses.insert(case.name.clone(), response).is_none(),
             "{} is there twice",
             case.name
         );
     }
     let reused = shard.functions.reused_instances();
     assert!(if fresh_instances { reused == 0 } else { reused > 200 }, "{reused} reused instances");
-    answers
+    responses
 }
 
 fn path() -> PathBuf {
@@ -220,8 +220,8 @@ fn expected() -> (u32, BTreeMap<String, String>) {
     let mut lines = text.lines();
     let version = lines.next().and_then(|line| line.strip_prefix("profile ")?.parse().ok());
     let split = |line: &str| {
-        let (name, answer) = line.split_once(": ").expect("a line is `name: answer`");
-        (name.to_string(), answer.to_string())
+        let (name, response) = line.split_once(": ").expect("a line is `name: answer`");
+        (name.to_string(), response.to_string())
     };
     (version.unwrap_or(0), lines.map(split).collect())
 }
@@ -251,7 +251,7 @@ fn check(level: Level, fresh_instances: bool) {
     );
     if is_writing && fresh_instances {
         let mut text = format!("profile {PROFILE_VERSION}\n");
-        text.extend(new.iter().map(|(name, answer)| format!("{name}: {answer}\n")));
+        text.extend(new.iter().map(|(name, response)| format!("{name}: {response}\n")));
         fs::write(path(), text).unwrap();
         return;
     }

@@ -26,7 +26,7 @@ use super::{
     close::{CloseCode, ConnectionEnd},
     reader::FrameReader,
     serve::{self, InFlight},
-    silent_dials::SilentDials,
+    stalled_dials::StalledDials,
     traversal::{DELEGATED_ALPN, protocol, read_delegation},
 };
 use crate::frame::{Frame, FrameError, FrameKind, encode_frames};
@@ -44,7 +44,7 @@ pub(super) struct Server {
     /// Set while the transport is serving. `close` removes the handler, which often holds a
     /// reference to the transport and so forms a cycle.
     pub handler: Mutex<Option<Arc<dyn Handler>>>,
-    silent_dials: SilentDials,
+    stalled_dials: StalledDials,
     handshakes: Arc<Semaphore>,
     /// The slots for connections that have yet to send their delegation.
     delegations: Arc<Semaphore>,
@@ -67,11 +67,11 @@ pub(super) async fn run(endpoint: Endpoint, server: Arc<Server>) {
             let _ = incoming.retry();
             continue;
         }
-        let place = server.handshakes.clone().try_acquire_owned();
+        let permit = server.handshakes.clone().try_acquire_owned();
         let handler = server.handler.lock().clone();
-        match (handler, place) {
-            (Some(handler), Ok(place)) => {
-                connections.spawn(connection(incoming, handler, server.clone(), place));
+        match (handler, permit) {
+            (Some(handler), Ok(permit)) => {
+                connections.spawn(connection(incoming, handler, server.clone(), permit));
             }
             // The transport is not serving or is overloaded. In both cases the peer should retry.
             _ => incoming.refuse(),
@@ -124,8 +124,9 @@ async fn connection(
     };
     match (timeout(HELLO_TIMEOUT, welcomed).await, streams) {
         (Ok(Ok((purpose, slot))), Some(streams)) => {
-            let (tenant, silent_dials) = (server.in_flight(slot.owner()), &server.silent_dials);
-            serve::run(connection, streams, from, purpose, handler, tenant, silent_dials).await;
+            let tenant = server.in_flight(slot.owner());
+            let stalled_dials = &server.stalled_dials;
+            serve::run(connection, streams, from, purpose, handler, tenant, stalled_dials).await;
         }
         (admission, streams) => {
             let no_hello = || CloseCode::Busy.because("no hello frame received");
@@ -185,10 +186,10 @@ async fn welcome(
 }
 
 impl Server {
-    pub fn new(silent_dials: SilentDials) -> Self {
+    pub fn new(stalled_dials: StalledDials) -> Self {
         Self {
             handler: Mutex::default(),
-            silent_dials,
+            stalled_dials,
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             delegations: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             nodes: SharedPool::new(NODE_CONNECTIONS_MAX),

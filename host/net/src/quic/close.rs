@@ -35,7 +35,7 @@ pub(super) enum ConnectionEnd {
     Stalled,
     /// No packet arrived, although QUIC's idle timer has not expired.
     #[snafu(display("peer stopped responding"))]
-    Silent,
+    Unresponsive,
     /// A read or write failed, because the stream or the whole connection is closed.
     #[snafu(display("peer closed the stream"))]
     Lost,
@@ -58,7 +58,7 @@ impl ConnectionEnd {
             Self::Rejected { code, .. } => (code, Arc::new(self)),
             Self::Stalled => (CloseCode::Stalled, Arc::new(self)),
             Self::Lost if let Some(error) = connection.close_reason() => return Arc::new(error),
-            Self::Lost | Self::Silent | Self::Timeout => (CloseCode::Closing, Arc::new(self)),
+            Self::Lost | Self::Unresponsive | Self::Timeout => (CloseCode::Closing, Arc::new(self)),
         };
         let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
         connection.close(code.to_varint(), reason.as_bytes());

@@ -179,10 +179,10 @@ mod tests {
 
     #[test]
     fn bbr_raises_the_window_only_during_a_backlog_on_a_long_path() {
-        let begun = Instant::now();
-        let built = Arc::new(CongestionControl::Bbr).build(begun, 1_200);
+        let started = Instant::now();
+        let built = Arc::new(CongestionControl::Bbr).build(started, 1_200);
         let mut control = built.into_any().downcast::<BacklogBbr>().unwrap();
-        let now = begun + BBR_IDLE_MAX;
+        let now = started + BBR_IDLE_MAX;
         control.on_congestion_event(now, now, false, false, 1_200, 0);
         let reduced = control.window();
         for (is_distant, app_limited, after, is_raised) in [

@@ -47,7 +47,8 @@ pub(super) async fn open(
     let endpoint = endpoints.for_peer(&sockets).await;
     let endpoint = endpoint.map_err(|error| unreachable(to, Arc::new(error)))?;
     let addr = sockets.into_iter().fold(EndpointAddr::new(id), EndpointAddr::with_ip_addr);
-    let (addr, alpn) = (traversal.with_relay(addr), traversal.alpn(purpose));
+    let addr = traversal.with_relay(addr);
+    let alpn = traversal.alpn(purpose);
     let options = ConnectOptions::new().with_transport_config(config);
     let connecting = endpoint.connect_with_opts(addr, alpn, options).await;
     let connecting = connecting.map_err(|error| unreachable(to, Arc::new(error)))?;

@@ -82,7 +82,8 @@ impl Endpoints {
             let (traversal, congestion) = Default::default();
             // Box this future because it is large and rarely needed.
             let endpoint = Box::pin(open(&config, &traversal, congestion, Families::Both)).await?;
-            let (listener, mut task) = (endpoint.clone(), JoinSet::new());
+            let listener = endpoint.clone();
+            let mut task = JoinSet::new();
             task.spawn(async move {
                 while let Some(incoming) = listener.accept().await {
                     incoming.refuse();
@@ -137,7 +138,8 @@ async fn open(
 /// Returns the bind address for the other address family. It is a loopback address if `addr` is a
 /// loopback address, and uses the same port if `addr` is a wildcard address.
 fn of_other_family(addr: SocketAddr) -> SocketAddr {
-    let (ip, is_loopback) = (addr.ip(), addr.ip().is_loopback());
+    let ip = addr.ip();
+    let is_loopback = addr.ip().is_loopback();
     let other: IpAddr = match (ip, is_loopback) {
         (IpAddr::V4(_), true) => Ipv6Addr::LOCALHOST.into(),
         (IpAddr::V4(_), false) => Ipv6Addr::UNSPECIFIED.into(),

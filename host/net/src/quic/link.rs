@@ -43,14 +43,14 @@ const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The minimum number of round trips before a silent peer is considered lost. This approximates
 /// QUIC's minimum of three probe timeouts (RFC 9000, section 10.1).
-const SILENT_ROUND_TRIPS: u32 = 9;
+const UNRESPONSIVE_ROUND_TRIPS: u32 = 9;
 
 /// A connection to one peer for one purpose.
 #[derive(Debug)]
 pub(super) struct Link {
     peer: PeerAddr,
     connection: Connection,
-    places: Semaphore,
+    permits: Semaphore,
     outbox: Outbox,
     calls: Mutex<Calls>,
     /// Notified when a request is sent.
@@ -89,9 +89,10 @@ struct EndOnDrop<'a>(&'a Link);
 
 impl Link {
     pub fn new(peer: PeerAddr, connection: Connection) -> Self {
-        let (places, outbox) = (Semaphore::new(REQUESTS_IN_FLIGHT_MAX), Outbox::new());
+        let permits = Semaphore::new(REQUESTS_IN_FLIGHT_MAX);
+        let outbox = Outbox::new();
         let (calls, sent, end) = Default::default();
-        Self { peer, connection, places, outbox, calls, sent, end }
+        Self { peer, connection, permits, outbox, calls, sent, end }
     }
 
     /// Returns the number of packets received from the peer.
@@ -136,10 +137,11 @@ impl Link {
         after: Duration,
     ) -> Result<Bytes, NetError> {
         let (sender, reply) = oneshot::channel();
-        let (peer, call) = (self.peer, self.register(sender));
+        let peer = self.peer;
+        let call = self.register(sender);
         let mut exchange = pin!(async {
-            let _place = self.places.acquire().await.ok()?;
-            let is_alone = self.places.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
+            let _place = self.permits.acquire().await.ok()?;
+            let is_alone = self.permits.available_permits() == REQUESTS_IN_FLIGHT_MAX - 1;
             let frame = Frame { id: call.id, kind: FrameKind::Request, body };
             self.outbox.push(frame, is_alone, |id| self.mark_sent(id)).await;
             reply.await.ok()
@@ -198,7 +200,8 @@ impl Link {
     /// Transfers data until the connection closes or the task is aborted.
     pub async fn run(self: &Arc<Self>, send: SendStream, mut frames: FrameReader) {
         let _end = EndOnDrop(self);
-        let (mut writer, link) = (JoinSet::new(), self.clone());
+        let mut writer = JoinSet::new();
+        let link = self.clone();
         writer.spawn(async move {
             link.outbox.write_to(link.connection.clone(), send, |id| link.mark_sent(id)).await
         });
@@ -209,7 +212,7 @@ impl Link {
                 biased;
                 Err(end) = self.read_bulk(&mut bulk) => end,
                 Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
-                () = self.silence() => ConnectionEnd::Silent,
+                () = self.silence() => ConnectionEnd::Unresponsive,
             }
         });
         let end = select! {
@@ -227,17 +230,21 @@ impl Link {
         // On other connections, QUIC's own timeout normally expires first.
         let is_client = protocol(&self.connection) == Purpose::Client.alpn();
         let min = if is_client { IDLE_TIMEOUT } else { SILENCE_MAX };
-        let limit = || (self.round_trip() * SILENT_ROUND_TRIPS).clamp(min, SILENCE_MAX);
-        let mut silent = Duration::ZERO;
-        while silent < min || silent < limit() {
+        let limit = || (self.round_trip() * UNRESPONSIVE_ROUND_TRIPS).clamp(min, SILENCE_MAX);
+        let mut unresponsive = Duration::ZERO;
+        while unresponsive < min || unresponsive < limit() {
             while self.calls.lock().unanswered == 0 {
-                silent = Duration::ZERO;
+                unresponsive = Duration::ZERO;
                 self.sent.notified().await;
             }
             let before = self.packets();
             sleep(SILENCE_CHECK_INTERVAL).await;
-            let is_silent = self.packets() == before;
-            silent = if is_silent { silent + SILENCE_CHECK_INTERVAL } else { Duration::ZERO };
+            let is_unresponsive = self.packets() == before;
+            unresponsive = if is_unresponsive {
+                unresponsive + SILENCE_CHECK_INTERVAL
+            } else {
+                Duration::ZERO
+            };
         }
     }
 
@@ -310,10 +317,10 @@ impl Drop for Call<'_> {
 
 impl Drop for EndOnDrop<'_> {
     fn drop(&mut self) {
-        let Link { connection, places, outbox, calls, .. } = self.0;
+        let Link { connection, permits, outbox, calls, .. } = self.0;
         connection.close(CloseCode::Closing.to_varint(), b"");
         // Close the slots first, so that a call that registers after the wake-up fails too.
-        places.close();
+        permits.close();
         outbox.close();
         calls.lock().waiting.values_mut().for_each(|call| call.reply = None);
     }

@@ -17,7 +17,7 @@ use tokio_real::time::{Instant, timeout};
 
 use super::endpoint::Endpoints;
 use super::traversal::Traversal;
-use super::{close::ConnectionEnd, dial, link::Link, silent_dials::SilentDials};
+use super::{close::ConnectionEnd, dial, link::Link, stalled_dials::StalledDials};
 use crate::error::NetError;
 use crate::limits::{DIAL_TIMEOUT, IDLE_TIMEOUT};
 use crate::peer::{PeerAddr, PeerId};
@@ -34,7 +34,7 @@ pub(super) struct Links {
     entries: Mutex<BTreeMap<Key, watch::Receiver<Outcome>>>,
     /// Peers that closed a link gracefully and have not been reported yet.
     left: Mutex<BTreeSet<PeerAddr>>,
-    pub silent_dials: SilentDials,
+    pub stalled_dials: StalledDials,
 }
 
 /// The link task's handle to a connecting or established link. The entry is freed when the task
@@ -111,7 +111,7 @@ impl LinkEntry {
         traversal: Arc<Traversal>,
         config: QuicTransportConfig,
     ) {
-        let ((to, purpose), begun) = (self.key, Instant::now());
+        let ((to, purpose), started) = (self.key, Instant::now());
         let opened =
             timeout(DIAL_TIMEOUT, dial::open(&endpoints, &traversal, config, to, purpose)).await;
         // A link must not keep the socket alive, because `close` waits for this task and then
@@ -127,8 +127,8 @@ impl LinkEntry {
                 }
             }
             Err(error) => {
-                if begun.elapsed() >= IDLE_TIMEOUT {
-                    self.links.silent_dials.record(to.id, begun);
+                if started.elapsed() >= IDLE_TIMEOUT {
+                    self.links.stalled_dials.record(to.id, started);
                 }
                 self.outcome.send_replace(Some(Err(error)));
             }

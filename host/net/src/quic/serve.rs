@@ -22,7 +22,7 @@ use super::{
     close::{CloseCode, ConnectionEnd},
     outbox::{Outbox, is_bulk, share},
     reader::FrameReader,
-    silent_dials::SilentDials,
+    stalled_dials::StalledDials,
     wake::when_woken,
 };
 use crate::error::NoReplyCause;
@@ -68,25 +68,30 @@ pub(super) async fn run(
     purpose: Purpose,
     handler: Arc<dyn Handler>,
     tenant: Option<Arc<InFlight>>,
-    silent_dials: &SilentDials,
+    stalled_dials: &StalledDials,
 ) {
     let connection = CloseOnDrop(connection);
     let in_flight = InFlight::new(REQUESTS_IN_FLIGHT_MAX, STREAM_BYTES_MAX);
-    let (outbox, active_at, activated) = (Outbox::new(), Mutex::new(Instant::now()), Notify::new());
+    let outbox = Outbox::new();
+    let active_at = Mutex::new(Instant::now());
+    let activated = Notify::new();
     let state =
         StreamState { from, purpose, handler, outbox, in_flight, active_at, activated, tenant };
     let state = Arc::new(state);
-    let (mut writer, mut answers, writing) = (JoinSet::new(), JoinSet::new(), state.clone());
+    let mut writer = JoinSet::new();
+    let mut responses = JoinSet::new();
+    let writing = state.clone();
     let quic = connection.0.clone();
     writer.spawn(async move { writing.outbox.write_to(quic, send, |_| true).await });
     writer.spawn(state.clone().keep_alive());
     let mut dismissed = state.handler.dismissed(from.id, purpose);
     let reconnect = CloseCode::Dismissed.because("reconnect required");
     // The stream must outlive the connection, or the peer does not receive the close reason.
-    let (mut bulk, mut bulk_answers) = (None, JoinSet::new());
+    let mut bulk = None;
+    let mut bulk_responses = JoinSet::new();
     let read_bulk = async {
         let frames = bulk.insert(FrameReader::bulk(&connection.0, BODY_BYTES_MAX).await?);
-        read(&state, frames, &mut bulk_answers).await
+        read(&state, frames, &mut bulk_responses).await
     };
     // A reader waiting for a slot does not notice a closed connection, so also wait for the
     // connection to close.
@@ -97,40 +102,40 @@ pub(super) async fn run(
             Some(end) = writer.join_next() => end.unwrap_or(ConnectionEnd::Lost),
             _ = connection.0.closed() => ConnectionEnd::Lost,
             () = &mut dismissed => reconnect,
-            () = silent_dials.wait_for(from.id), if purpose != Purpose::Client => reconnect,
+            () = stalled_dials.wait_for(from.id), if purpose != Purpose::Client => reconnect,
         }
     });
     let end = select! {
         biased;
-        Err(end) = read(&state, &mut frames, &mut answers) => end,
+        Err(end) = read(&state, &mut frames, &mut responses) => end,
         end = ended => end,
     };
     let reason = end.close(&connection.0);
     debug!(from = %from.id, ?purpose, %reason, "connection closed");
     writer.shutdown().await;
     state.outbox.close();
-    bulk_answers.abort_all();
-    answers.shutdown().await;
-    bulk_answers.shutdown().await;
+    bulk_responses.abort_all();
+    responses.shutdown().await;
+    bulk_responses.shutdown().await;
 }
 
 /// Starts a task for each request until the stream fails.
 async fn read(
     state: &Arc<StreamState>,
     frames: &mut FrameReader,
-    answers: &mut JoinSet<()>,
+    responses: &mut JoinSet<()>,
 ) -> Result<(), ConnectionEnd> {
     loop {
         let report = |id| state.outbox.signal(id, FrameKind::Receiving);
         let frame = frames.next_reporting(&[FrameKind::Request], report).await?;
-        let place = state.place(frame.body.len()).await.ok_or(ConnectionEnd::Lost)?;
-        answers.spawn(answer(state.clone(), frame, place));
-        while answers.try_join_next().is_some() {}
+        let permit = state.permit(frame.body.len()).await.ok_or(ConnectionEnd::Lost)?;
+        responses.spawn(respond(state.clone(), frame, permit));
+        while responses.try_join_next().is_some() {}
     }
 }
 
 /// Handles one request, queues its reply, and then releases the slot.
-async fn answer(state: Arc<StreamState>, frame: Frame, place: (Permits, Option<Permits>)) {
+async fn respond(state: Arc<StreamState>, frame: Frame, permit: (Permits, Option<Permits>)) {
     let Frame { id, body, .. } = frame;
     let body = state.handler.handle(state.from, state.purpose, body).await;
     let (kind, body) = if body.len() <= REPLY_BYTES_MAX {
@@ -142,7 +147,7 @@ async fn answer(state: Arc<StreamState>, frame: Frame, place: (Permits, Option<P
         state.outbox.signal(id, FrameKind::Replying);
     }
     state.send(Frame { id, kind, body }).await;
-    drop(place);
+    drop(permit);
 }
 
 fn failure(cause: NoReplyCause) -> (FrameKind, Bytes) {
@@ -174,7 +179,7 @@ impl StreamState {
     }
 
     /// Waits for an in-flight request slot and for buffer space for the body.
-    async fn place(&self, bytes: usize) -> Option<(Permits, Option<Permits>)> {
+    async fn permit(&self, bytes: usize) -> Option<(Permits, Option<Permits>)> {
         let own = self.in_flight.acquire(bytes).await?;
         if self.unanswered() == 1 {
             *self.active_at.lock() = Instant::now();

@@ -96,7 +96,8 @@ pub(super) async fn read_delegation(
     stream: &mut RecvStream,
     delegate: PeerId,
 ) -> Result<PeerId, ConnectionEnd> {
-    let (mut key, mut signature) = ([0; 32], [0; 64]);
+    let mut key = [0; 32];
+    let mut signature = [0; 64];
     stream.read_exact(&mut key).await.map_err(|_| ConnectionEnd::Lost)?;
     stream.read_exact(&mut signature).await.map_err(|_| ConnectionEnd::Lost)?;
     let principal = PeerId::from_bytes(key);

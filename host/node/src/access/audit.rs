@@ -161,7 +161,9 @@ mod tests {
     fn audit_log_keeps_the_latest_events() {
         let (time, node, by, from, what) = Default::default();
         let event = AuditEvent { time, node, by, from, what, count: 1 };
-        let (mut head, mut writes, mut kept) = (None, vec![], BTreeSet::new());
+        let mut head = None;
+        let mut writes = vec![];
+        let mut kept = BTreeSet::new();
         for _ in 0..AUDIT_EVENTS_MAX + 2 {
             push(AuditKind::Denial, &mut head, &event, &mut writes).unwrap();
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! stored          audit/change/00000000000000000007    an encoded event, in the system group
-//! exposed  _aspen/audit/change/00000000000000000007    {"by":"founder","what":...}
+//! exposed  _aspen/audit/change/00000000000000000007    {"by":"root","what":...}
 //! ```
 //!
 //! Guarantees that clients cannot read other system group keys or write any. Out of scope:

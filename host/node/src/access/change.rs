@@ -34,7 +34,8 @@ pub async fn list(
     grant: &Grant,
 ) -> Result<(u64, Box<AccessList>), ErrorReply> {
     let found = system::latest::<AccessList>(node, ACCESS_KEY).await?;
-    let (epoch, mut list) = (found.epoch, found.value);
+    let epoch = found.epoch;
+    let mut list = found.value;
     if !grant.is_admin() {
         let own = list.find(Caller::new(*from.as_bytes())).cloned();
         list = own.map_or_else(AccessList::default, |own| list.only(&own));
@@ -56,7 +57,8 @@ pub async fn change(
     change: &AccessChange,
 ) -> Result<(u64, Vec<NodeId>), ErrorReply> {
     let node = &access.node;
-    let (by, now) = (Caller::new(*from.as_bytes()), Timestamp::new(node.clock().now_ms()));
+    let by = Caller::new(*from.as_bytes());
+    let now = Timestamp::new(node.clock().now_ms());
     if access.grants.epoch() == 0 {
         // A rejected change must not create the list.
         AccessList::bootstrap(initial_admins(node, from))
@@ -80,18 +82,18 @@ pub async fn change(
         // If nothing changed, this may be a retry of a change whose response was lost.
         ACCESS_AGE_MAX + ACCESS_AGE_MARGIN
     };
-    let silent = wait_for_nodes(access, epoch, limit).await;
-    Ok((epoch, silent))
+    let unresponsive = wait_for_nodes(access, epoch, limit).await;
+    Ok((epoch, unresponsive))
 }
 
 /// Ensures that the list exists and that all nodes know about it.
 async fn begin_list(access: &AccessControl, from: PeerId) -> Result<(), ErrorReply> {
     let require_all_nodes = async |epoch| {
-        let Some(silent) = wait_for_nodes(access, epoch, PEER_QUERY_WAIT).await.pop() else {
+        let Some(unresponsive) = wait_for_nodes(access, epoch, PEER_QUERY_WAIT).await.pop() else {
             return Ok(());
         };
         let reason = format!(
-            "enabling access control requires all nodes to be reachable, but {silent} is not \
+            "enabling access control requires all nodes to be reachable, but {unresponsive} is not \
              responding; start, upgrade or remove that node"
         );
         Err(ErrorReply::Unavailable { reason })

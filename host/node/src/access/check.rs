@@ -64,13 +64,14 @@ async fn renew(access: &AccessControl) -> Result<(), ErrorReply> {
              `aspen status`";
         ErrorReply::Unavailable { reason: reason.into() }
     };
-    let (grants, begun) = (&access.grants, Instant::now());
+    let grants = &access.grants;
+    let started = Instant::now();
     let mut failed = grants.renewing.lock().await;
     if grants.are_known() {
         return Ok(());
     }
     // Requests queued behind a failed attempt do not each wait for another timeout.
-    if failed.is_some_and(|failed| failed >= begun) {
+    if failed.is_some_and(|failed| failed >= started) {
         return Err(unknown());
     }
     let as_of = match access.node.replica(ShardId::SYSTEM) {

@@ -57,7 +57,8 @@ fn authenticate(access: &AccessControl, from: PeerId, purpose: Purpose) -> Resul
 /// Waits until a peer must disconnect because its permissions changed or expired, or because it is
 /// no longer a member. The future does not keep the node alive.
 pub fn revoked(access: &AccessControl, from: PeerId, purpose: Purpose) -> BoxFuture<()> {
-    let (grants, membership) = (access.grants.clone(), access.node.membership().clone());
+    let grants = access.grants.clone();
+    let membership = access.node.membership().clone();
     let clock = access.node.opener().clock.clone();
     // Do not hold a reference to the permissions for the connection's lifetime, because access list
     // updates wait for all such references to be dropped.

@@ -112,7 +112,8 @@ impl Grants {
             if epoch <= held.epoch {
                 return false;
             }
-            let (mut by_key, mut before) = (BTreeMap::new(), std::mem::take(&mut held.by_key));
+            let mut by_key = BTreeMap::new();
+            let mut before = std::mem::take(&mut held.by_key);
             for (name, principal) in &list.principals {
                 let named = CallerPrincipal { name: name.clone(), roles: principal.roles.clone() };
                 let account = account_of(principal, &before);
@@ -131,7 +132,8 @@ impl Grants {
                             replaced.extend(other.as_ref().map(Arc::downgrade));
                             let owner =
                                 if grant.is_admin() { Owner::ADMIN } else { Owner::of(name) };
-                            let (principal, account) = (Default::default(), account.clone());
+                            let principal = Default::default();
+                            let account = account.clone();
                             Arc::new(KnownClient { grant, owner, principal, account })
                         }
                     };

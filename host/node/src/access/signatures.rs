@@ -23,7 +23,8 @@ pub async fn add_signature(
     access: &AccessControl,
     request: AddSignature,
 ) -> Result<(), ErrorReply> {
-    let (name, signature) = (&request.name, &*request.signature);
+    let name = &request.name;
+    let signature = &*request.signature;
     let Signature { component, publisher, bytes } = signature;
     let message = Signature::message(name, *component);
     if !PeerId::from_bytes(*publisher.as_bytes()).has_signed(message.as_bytes(), bytes) {

@@ -45,7 +45,7 @@ pub async fn holdings(
             all.entry(owner).or_default().timers = used.keys;
         }
         for (_, alias) in view.components().aliases()? {
-            all.entry(alias.now().owner()).or_default().names += 1;
+            all.entry(alias.current().owner()).or_default().names += 1;
         }
         Ok(all.into_iter().collect())
     };
@@ -81,7 +81,8 @@ impl<'a> Sender<'a> {
     }
 
     pub fn requester(&self, request: RequestId) -> Requester {
-        let (claim, layout) = (self.claim.clone(), self.layout);
+        let claim = self.claim.clone();
+        let layout = self.layout;
         Requester { caller: self.caller(), owner: self.owner(), request, claim, layout }
     }
 

@@ -75,7 +75,8 @@ struct Usage {
 impl KnownClient {
     /// Returns an administrator of a cluster without an access list.
     pub fn initial_admin() -> KnownClient {
-        let (grant, account) = (Grant::admin(), Arc::new(Account::new(None)));
+        let grant = Grant::admin();
+        let account = Arc::new(Account::new(None));
         KnownClient { grant, owner: Owner::ADMIN, principal: OnceLock::new(), account }
     }
 }
@@ -83,14 +84,16 @@ impl KnownClient {
 impl Account {
     pub fn new(budget: Option<NonZeroU32>) -> Account {
         let upkeep = budget.and_then(|budget| NonZeroU32::new(budget.get().max(UPKEEP_UNITS_MIN)));
-        let (meter, upkeep) = (Meter::new(budget), Meter::new(upkeep));
+        let meter = Meter::new(budget);
+        let upkeep = Meter::new(upkeep);
         let (uploading, denied, connections, response_bytes) = Default::default();
         Account { meter, upkeep, uploading, denied, connections, response_bytes }
     }
 
     /// Returns the usage counters under the principal's current key.
     pub fn counts(&self, key: Caller) -> ClientUsage {
-        let (own, upkeep) = (self.meter.usage(), self.upkeep.usage());
+        let own = self.meter.usage();
+        let upkeep = self.upkeep.usage();
         ClientUsage {
             key,
             requests: own.requests + upkeep.requests,
@@ -226,7 +229,8 @@ impl Meter {
 impl Usage {
     /// Refills the bucket and returns its balance, or `None` if there is no budget.
     fn fill(&mut self, budget: Option<NonZeroU32>) -> Option<f64> {
-        let (rate, now) = (f64::from(budget?.get()), Instant::now());
+        let rate = f64::from(budget?.get());
+        let now = Instant::now();
         let burst = (rate * BUDGET_BURST.as_secs_f64()).max(1.0);
         let (left, at) = self.bucket.unwrap_or((burst, now));
         let left = (left + now.duration_since(at).as_secs_f64() * rate).min(burst);
@@ -297,12 +301,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn client_is_throttled_to_its_budget() {
-        let (meter, begun) = (meter(100), Instant::now());
+        let meter = meter(100);
+        let started = Instant::now();
         let worker = async |_| {
             while meter.admit(1).await.is_err() {}
         };
         join_all((0..510).map(worker)).await;
-        assert!(begun.elapsed().as_millis().abs_diff(5_000) < 50, "{:?}", begun.elapsed());
+        assert!(started.elapsed().as_millis().abs_diff(5_000) < 50, "{:?}", started.elapsed());
         assert_eq!(meter.counts(Pattern::all()).units, 510, "refusals cost nothing");
     }
 
@@ -315,14 +320,15 @@ mod tests {
             meter.charge(256);
             Ok::<_, ErrorReply>(())
         };
-        let answers = join_all((0..1_000).map(expensive)).await;
-        assert!(answers.iter().flatten().count() <= 12);
-        assert!(matches!(answers[999], Err(ErrorReply::OverBudget { wait_ms: 20_000.. })));
+        let responses = join_all((0..1_000).map(expensive)).await;
+        assert!(responses.iter().flatten().count() <= 12);
+        assert!(matches!(responses[999], Err(ErrorReply::OverBudget { wait_ms: 20_000.. })));
     }
 
     #[test]
     fn unsent_responses_of_a_tenant_are_bounded() {
-        let (account, response) = (Arc::new(Account::new(None)), Bytes::from(vec![0; 1 << 20]));
+        let account = Arc::new(Account::new(None));
+        let response = Bytes::from(vec![0; 1 << 20]);
         let held: Vec<_> = (0..100).map_while(|_| account.hold(response.clone())).collect();
         assert_eq!(held.len(), TENANT_RESPONSE_BYTES_MAX >> 20);
         drop(held);

@@ -103,8 +103,13 @@ mod hex_cluster {
 impl Identity {
     /// The identity of a new node.
     pub fn new(cluster: u128, node: NodeId, shards: u16, address: PeerAddr) -> Self {
-        let (factor, peers, clients) = (REPLICATION_FACTOR_DEFAULT, vec![], vec![]);
-        let (format, listen, has_log, is_restoring) = (FORMAT, None, false, false);
+        let factor = REPLICATION_FACTOR_DEFAULT;
+        let peers = vec![];
+        let clients = vec![];
+        let format = FORMAT;
+        let listen = None;
+        let has_log = false;
+        let is_restoring = false;
         Self {
             format,
             cluster,

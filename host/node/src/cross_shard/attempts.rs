@@ -126,9 +126,10 @@ mod tests {
 
     #[tokio::test]
     async fn hold_waits_for_the_attempts_of_its_shard() {
-        let (attempts, coordinator) = (Arc::new(Attempts::default()), ShardId::new(0));
+        let attempts = Arc::new(Attempts::default());
+        let coordinator = ShardId::new(0);
         let attempt =
-            attempts.begin(TxnId { begun: Default::default(), coordinator, nonce: 1 }).await;
+            attempts.begin(TxnId { started: Default::default(), coordinator, nonce: 1 }).await;
         let late = Instant::now() + Duration::from_secs(3_600);
         let mut hold = Box::pin(attempts.hold(coordinator, ViewId::new(1), late, late));
         assert!(tokio::time::timeout(Duration::from_millis(50), &mut hold).await.is_err());

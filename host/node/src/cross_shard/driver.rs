@@ -45,7 +45,9 @@ impl Requester {
 
     /// Encodes a step of the request for the coordinator's log.
     pub fn entry(&self, replica: &Replica, command: Command) -> Bytes {
-        let (stamp, seed, request) = (replica.now(), rand::random(), Some(self.request));
+        let stamp = replica.now();
+        let seed = rand::random();
+        let request = Some(self.request);
         let claim = self.claim.as_deref().cloned().map(Box::new);
         let Self { caller, layout, .. } = *self;
         encode(&Entry { stamp, seed, caller, tenant: None, request, command, claim, layout })
@@ -72,9 +74,9 @@ impl Attempt {
         loop {
             for action in actions {
                 match action {
-                    Action::Reply(answer) => {
+                    Action::Reply(response) => {
                         // The receiver may have been dropped.
-                        let _ = reply.take().map(|reply| reply.send(answer));
+                        let _ = reply.take().map(|reply| reply.send(response));
                     }
                     Action::Forget => self.guard.mark_done(),
                     other => in_flight.push(self.act(other)),
@@ -99,11 +101,12 @@ impl Attempt {
                 };
                 Some(match vote {
                     Some((vote, time)) => Event::Voted(shard, vote, time),
-                    None => Event::Silent(shard),
+                    None => Event::Unresponsive(shard),
                 })
             }
             Action::Decide(decide) => {
-                let (shard, txn) = (decide.txn.coordinator, decide.txn);
+                let shard = decide.txn.coordinator;
+                let txn = decide.txn;
                 let decided = match self.propose(shard, Command::Decide(decide)).await {
                     Ok((outcome, _)) => Some((outcome, decision(node, shard, txn).await?)),
                     Err(_) => None,

@@ -111,7 +111,7 @@ pub async fn settle(
     if attempts.has(&txn) {
         return Ok(None);
     }
-    let decide = Decide { txn, decision: Decision::Abort, answer: CommitReply::Results(vec![]) };
+    let decide = Decide { txn, decision: Decision::Abort, response: CommitReply::Results(vec![]) };
     let command = Command::Decide(decide);
     let outcome = replica.propose(replica.encoded_entry(Caller::LOCAL, None, command)).await?;
     match decode(&outcome) {

@@ -64,7 +64,7 @@ pub async fn conclude(
 ) -> Result<Bytes, ErrorReply> {
     let nothing_done = match decode(&outcome) {
         // These requests can never be applied, so the refusal need not be recorded.
-        Ok(Outcome::Refused(Refusal::SessionUnknown | Refusal::SequenceForgotten)) => None,
+        Ok(Outcome::Refused(Refusal::SessionUnknown | Refusal::SequenceExpired)) => None,
         Ok(reported @ (Outcome::Conflict { .. } | Outcome::Refused(_))) => Some(reported),
         Ok(reported @ Outcome::Repeated { .. }) => Some(reported),
         _ => None,
@@ -82,16 +82,16 @@ pub async fn commit(
     shard: ShardId,
     requester: &Requester,
     split: &Split,
-    answer: Option<CommitReply>,
+    response: Option<CommitReply>,
     until: Instant,
 ) -> Result<Bytes, ErrorReply> {
     let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
     loop {
         let replica = local_leader(node, shard)?;
-        let txn = TxnId { begun: replica.now(), coordinator: shard, nonce: rand::random() };
+        let txn = TxnId { started: replica.now(), coordinator: shard, nonce: rand::random() };
         let (reply, replied) = oneshot::channel();
         let coordinator =
-            Coordinator::new(txn, split.clone(), answer.clone()).owned_by(requester.owner);
+            Coordinator::new(txn, split.clone(), response.clone()).owned_by(requester.owner);
         let guard = attempts.begin(txn).await;
         let attempt = Attempt { node: node.clone(), guard, requester: requester.clone() };
         aspen_store::spawn(attempt.drive(coordinator, reply));
@@ -99,8 +99,8 @@ pub async fn commit(
             Ok(CoordinatorReply::Outcome(outcome)) if !is_over(&outcome) => return Ok(outcome),
             Ok(CoordinatorReply::Outcome(_)) => (shard, None),
             Ok(CoordinatorReply::Locked(at, by)) => (at, Some(by)),
-            Ok(CoordinatorReply::Silent(silent)) => {
-                let reason = format!("{silent} is not responding");
+            Ok(CoordinatorReply::Unresponsive(unresponsive)) => {
+                let reason = format!("{unresponsive} is not responding");
                 return Err(ErrorReply::Unavailable { reason });
             }
             Ok(CoordinatorReply::Unknown) | Err(_) => return Err(ErrorReply::OutcomeUnknown),

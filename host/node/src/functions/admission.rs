@@ -67,10 +67,10 @@ struct WaitGuard<'a>(&'a AdmissionControl, QueuePosition);
 
 impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
-        let WaitGuard(control, place) = self;
+        let WaitGuard(control, position) = self;
         let mut inner = control.inner();
-        inner.rules.cancel(*place);
-        inner.waiting.remove(place);
+        inner.rules.cancel(*position);
+        inner.waiting.remove(position);
     }
 }
 
@@ -93,7 +93,8 @@ impl AdmissionControl {
         executor: Executor,
         call: &Call,
     ) -> Result<Option<Pass>, ErrorReply> {
-        let (component, function) = (&call.component, &*call.function);
+        let component = &call.component;
+        let function = &*call.function;
         let arrival = Arrival { caller, owner, executor, component, function };
         let (guard, admitted) = {
             let mut inner = self.inner();
@@ -101,10 +102,10 @@ impl AdmissionControl {
                 Admission::Light => return Ok(None),
                 Admission::Inside => return Ok(Some(Pass { control: self.clone(), executor })),
                 Admission::Full => return Err(busy()),
-                Admission::Waits(place) => {
+                Admission::Waits(position) => {
                     let (sender, admitted) = oneshot::channel();
-                    inner.waiting.insert(place, sender);
-                    (WaitGuard(self, place), admitted)
+                    inner.waiting.insert(position, sender);
+                    (WaitGuard(self, position), admitted)
                 }
             }
         };
@@ -156,9 +157,9 @@ impl AdmissionControl {
         let mut inner = self.inner();
         let now = Instant::now();
         let mut admitted = vec![];
-        for (place, executor) in inner.rules.admit(now) {
+        for (position, executor) in inner.rules.admit(now) {
             let pass = executor.map(|executor| Pass { control: self.clone(), executor });
-            admitted.push((inner.waiting.remove(&place), pass));
+            admitted.push((inner.waiting.remove(&position), pass));
         }
         let opens = inner.rules.opens(now);
         drop(inner);

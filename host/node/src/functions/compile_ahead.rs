@@ -40,10 +40,10 @@ pub async fn compile_everywhere(
     source: ComponentSource,
 ) -> Result<(), ErrorReply> {
     let component = ComponentHash::of(&bytes);
-    let begun = Instant::now();
+    let started = Instant::now();
     check(node, bytes.clone()).await?;
     // Allow extra time, because the other machines may be busier.
-    let wait = COMPILE_AHEAD_WAIT + begun.elapsed();
+    let wait = COMPILE_AHEAD_WAIT + started.elapsed();
     let ask = async |(member, (address, _)): (NodeId, (String, bool))| {
         let peer = replica.net.peer(&address);
         (member, compile_on(&peer, component, &source, wait).await)

@@ -31,11 +31,11 @@ async fn catalog_replica(node: &LocalNode) -> Result<Arc<Replica>, ErrorReply> {
 pub async fn aliases(node: &LocalNode) -> Result<Vec<ComponentInfo>, ErrorReply> {
     let read = catalog_replica(node).await?.reader.read(|view, _| {
         let info = |(name, alias): (Name, Arc<Alias>)| {
-            let AliasTarget { component, time, .. } = *alias.now();
+            let AliasTarget { component, time, .. } = *alias.current();
             let bytes =
                 view.components().component(&component)?.map_or(0, |bytes| bytes.len() as u64);
             let canary =
-                alias.canary.as_ref().map(|canary| (canary.pointed.component, canary.percent));
+                alias.canary.as_ref().map(|canary| (canary.target.component, canary.percent));
             Ok(ComponentInfo { name, component, bytes, uploaded: time, canary })
         };
         let all =
@@ -78,7 +78,7 @@ pub async fn describe(
         let hash: Option<ComponentHash> = match &component {
             ComponentRef::Hash(hash) => Some(*hash),
             ComponentRef::Name(name) => {
-                view.components().alias(name)?.map(|alias| alias.now().component)
+                view.components().alias(name)?.map(|alias| alias.current().component)
             }
         };
         hash.map_or(Ok(None), |hash| view.components().component(&hash))

@@ -74,9 +74,10 @@ async fn try_call(
     let until = Instant::now() + CROSS_SHARD_WAIT;
     loop {
         let ran = run(runner, &*local_leader(node, shard)?, requester.caller, call, None).await?;
-        let (answer, transact) = commitment(call, ran)?;
+        let (response, transact) = commitment(call, ran)?;
         let split = Split::new(&router, &transact)?.with(shard);
-        let outcome = commit(node, attempts, shard, requester, &split, Some(answer), until).await?;
+        let outcome =
+            commit(node, attempts, shard, requester, &split, Some(response), until).await?;
         let what = match decode(&outcome) {
             // Retry conflicts on the function's reads, but not on the caller's preconditions.
             Ok(Outcome::Conflict { conflicts, .. }) if !is_own(call, &conflicts) => {
@@ -102,7 +103,7 @@ fn commitment(call: &Call, ran: CompleteRun) -> Result<(CommitReply, Transact), 
     if let CallEnd::Refused(refusal) = end {
         return Err(refusal.into());
     }
-    let answer = CommitReply::Function(Box::new(FunctionRun {
+    let response = CommitReply::Function(Box::new(FunctionRun {
         named: call.component.clone(),
         key: call.key.clone(),
         component,
@@ -114,7 +115,7 @@ fn commitment(call: &Call, ran: CompleteRun) -> Result<(CommitReply, Transact), 
         micros: took.as_micros() as u64,
     }));
     let then = writes.into_iter().map(Operation::Write).collect();
-    Ok((answer, Transact { reads, then, ..Transact::default() }))
+    Ok((response, Transact { reads, then, ..Transact::default() }))
 }
 
 /// Returns true if the conflicts include one of the caller's preconditions.
@@ -138,7 +139,8 @@ mod tests {
     #[test]
     fn conflict_reaches_the_caller_only_for_keys_with_a_precondition() {
         let key = |text| Key::try_from(text).unwrap();
-        let (expected, unchanged_since) = (Expectation::Absent, Revision::default());
+        let expected = Expectation::Absent;
+        let unchanged_since = Revision::default();
         let reads = vec![
             Read::Key { key: key("mine"), expected: expected.clone() },
             Read::Range { range: KeyRange::prefix("ours/"), unchanged_since, shard: None },

@@ -29,8 +29,10 @@ pub async fn query_cross_shard(
     call: &Call,
     at: Option<At>,
 ) -> Result<(QueryReply, Dependencies), ErrorReply> {
-    let (node, until) = (&*runner.node, Instant::now() + CROSS_SHARD_WAIT);
-    let (replica, home) = (local_leader(node, shard)?, node.router().shard(call.key.as_bytes()));
+    let node = &*runner.node;
+    let until = Instant::now() + CROSS_SHARD_WAIT;
+    let replica = local_leader(node, shard)?;
+    let home = node.router().shard(call.key.as_bytes());
     let misrouted = (home != shard).then_some(Refusal::WrongShard { shard: home });
     if let Some(refusal) = call.check().err().or(misrouted) {
         return Ok((refused(refusal), Dependencies::default()));

@@ -43,13 +43,13 @@ pub async fn query(
     }
     if cross_shard {
         let ran = query_cross_shard(runner, Caller::new(*from.as_bytes()), shard, &call, None);
-        return answer(Box::pin(ran).await?.0, dry_run);
+        return respond(Box::pin(ran).await?.0, dry_run);
     }
     let functions = runner.node.functions().clone();
-    answer(run_query(runner, functions, from, shard, call, consistency).await?, dry_run)
+    respond(run_query(runner, functions, from, shard, call, consistency).await?, dry_run)
 }
 
-/// Runs a query and reports what its result depends on. The reply must pass through [`answer`].
+/// Runs a query and reports what its result depends on. The reply must pass through [`response`].
 pub async fn query_tracked(
     runner: &FunctionRunner,
     from: PeerId,
@@ -77,12 +77,12 @@ pub async fn query_historical(
     }
     if cross_shard {
         let ran = query_cross_shard(runner, sender.caller(), shard, &call, Some(at));
-        return answer(Box::pin(ran).await?.0, dry_run);
+        return respond(Box::pin(ran).await?.0, dry_run);
     }
     let replica = local_leader(node, shard)?;
     let view = historical(node, &replica, KeyRange::all(), at).await?;
     let run = QueryRun::new(node, sender.origin.id, shard, view.header().clock, call);
-    answer(run.on_view(runner, &replica, view, Locks::default()).await?, dry_run)
+    respond(run.on_view(runner, &replica, view, Locks::default()).await?, dry_run)
 }
 
 /// Runs a call on a state with the requested freshness.
@@ -122,8 +122,10 @@ struct QueryRun {
 
 impl QueryRun {
     fn new(node: &LocalNode, from: PeerId, shard: ShardId, time: Timestamp, call: Call) -> Self {
-        let (router, seed) = (node.router(), rand::random());
-        let (caller, profile) = (Caller::new(*from.as_bytes()), ProfileId::FIRST);
+        let router = node.router();
+        let seed = rand::random();
+        let caller = Caller::new(*from.as_bytes());
+        let profile = ProfileId::FIRST;
         let context = Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile };
         QueryRun { functions: node.functions().clone(), context, call }
     }
@@ -134,7 +136,9 @@ impl QueryRun {
         runner: &FunctionRunner,
         replica: &Replica,
     ) -> Result<Option<QueryReply>, ErrorReply> {
-        let (reader, here, none) = (replica.reader.clone(), self.clone(), Locks::default());
+        let reader = replica.reader.clone();
+        let here = self.clone();
+        let none = Locks::default();
         let work = move || {
             let queried = reader.read(|view, header| match header.prepared {
                 0 => here.on(view, &none, header).map(Some),
@@ -206,7 +210,7 @@ impl QueryRun {
 }
 
 /// Removes the effects that were not requested. Fails if a query wrote.
-pub fn answer(mut queried: QueryReply, dry_run: bool) -> Result<QueryReply, ErrorReply> {
+pub fn respond(mut queried: QueryReply, dry_run: bool) -> Result<QueryReply, ErrorReply> {
     // The log lines help diagnose a fault.
     let is_reported = dry_run || matches!(queried.outcome, Outcome::Faulted { .. });
     let did = queried.dry_run.take_if(|_| !is_reported);

@@ -92,8 +92,11 @@ pub async fn run(
     let source = Source { node, snapshot };
     // This loop terminates: each round adds a read, and `ReadAhead` limits the read count.
     loop {
-        let (functions, own, time) = (node.functions().clone(), call.clone(), clock.time);
-        let (resolved, router) = (resolved.clone(), node.router());
+        let functions = node.functions().clone();
+        let own = call.clone();
+        let time = clock.time;
+        let resolved = resolved.clone();
+        let router = node.router();
         let work = move || {
             let input = CallInput {
                 component,
@@ -109,17 +112,19 @@ pub async fn run(
                 principal: own.scope.principal.as_deref(),
                 profile: header.profile,
             };
-            let (begun, view) = (Instant::now(), ReadTrace::new(&known));
+            let started = Instant::now();
+            let view = ReadTrace::new(&known);
             let result = call_in_scope(&*functions, &view, &input, &own, resolved.deployer(&own));
             let fuel = result.as_ref().ok().map(|result| result.fuel);
-            ((result, begun.elapsed(), view.into_reads(), known), fuel)
+            ((result, started.elapsed(), view.into_reads(), known), fuel)
         };
         let (result, took, trace, back) =
             run_in_background(runner, caller, replica.id, call, work).await?;
         known = back;
         let fetched = match known.need() {
             None => {
-                let (result, reads) = (result.map_err(failed)?, known.reads());
+                let result = result.map_err(failed)?;
+                let reads = known.reads();
                 return Ok(CompleteRun { component, result, took, reads, trace });
             }
             Some(Need::Keys(keys)) => read_keys(source, &mut known, &mut clock, keys).await,
@@ -191,11 +196,12 @@ async fn read_keys(
     }
     check_shards(by_shard.len())?;
     let gets = by_shard.iter().map(|(&shard, keys)| {
-        let (keys, consistency) = (keys.clone(), Consistency::Linearizable);
+        let keys = keys.clone();
+        let consistency = Consistency::Linearizable;
         read_from_leader(source, shard, Get { shard, keys, reads: vec![], consistency })
     });
-    let answers = try_join_all(gets).await?;
-    for ((shard, keys), ((revision, records), time)) in by_shard.into_iter().zip(answers) {
+    let responses = try_join_all(gets).await?;
+    for ((shard, keys), ((revision, records), time)) in by_shard.into_iter().zip(responses) {
         if records.len() != keys.len() {
             return Err(no_response(shard).into());
         }
@@ -242,8 +248,13 @@ async fn read_page(
     range: &KeyRange,
     reverse: bool,
 ) -> Result<(Page, Timestamp), CallFailure> {
-    let (range, consistency, limit) = (range.clone(), Consistency::Linearizable, u32::MAX);
-    let (keys_only, reads, bytes, view) = (false, vec![], u32::MAX, None);
+    let range = range.clone();
+    let consistency = Consistency::Linearizable;
+    let limit = u32::MAX;
+    let keys_only = false;
+    let reads = vec![];
+    let bytes = u32::MAX;
+    let view = None;
     let scan =
         ScanRequest { shard, range, reverse, keys_only, limit, bytes, reads, consistency, view };
     read_from_leader(source, shard, scan).await

@@ -42,19 +42,25 @@ pub async fn replay_call(
         return Err(ErrorReply::Invalid { reason });
     };
     let profile = view.header().profile;
-    let (router, seed) = (view.header().router, revision.get());
+    let router = view.header().router;
+    let seed = revision.get();
     let context = Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile };
     // The change log records only the caller's key, so use the caller's current roles.
     let client = runner.access.grants.find(PeerId::from_bytes(*caller.as_bytes()));
     let principal = client.and_then(|client| client.principal.get().cloned());
     let call = |component| {
-        let (key, function, args) = (key.clone(), function.clone(), args.clone());
+        let key = key.clone();
+        let function = function.clone();
+        let args = args.clone();
         let scope = CallScope { principal: principal.clone().map(Box::new), ..Default::default() };
         Call { key, component: ComponentRef::Hash(component), function, args, reads: vec![], scope }
     };
-    let (was, now, functions) = (call(old), call(component), node.functions().clone());
+    let was = call(old);
+    let now = call(component);
+    let functions = node.functions().clone();
     // Charge the time to the requesting client, not the original caller.
-    let (admitted, asker) = (now.clone(), sender.caller());
+    let admitted = now.clone();
+    let asker = sender.caller();
     let work = move || {
         let run = |call: &Call| {
             view.read(|view, header| {

@@ -38,12 +38,13 @@ pub async fn run_in_background<T: Send + 'static>(
     let executor = Executor::background(shard);
     let owner = runner.access.grants.owner(PeerId::from_bytes(*caller.as_bytes()));
     let pass = admission.admit(caller, owner, executor, call).await?;
-    let (admission, call) = (admission.clone(), call.clone());
+    let admission = admission.clone();
+    let call = call.clone();
     let (sender, done) = oneshot::channel();
     let job = async move {
-        let begun = Instant::now();
+        let started = Instant::now();
         let (result, fuel) = work();
-        admission.record_run(executor, &call, begun.elapsed(), fuel);
+        admission.record_run(executor, &call, started.elapsed(), fuel);
         drop(pass);
         // The receiver may have been dropped.
         let _: Result<(), T> = sender.send(result);

@@ -74,7 +74,8 @@ pub async fn fire_timers(weak: Weak<FunctionRunner>) {
                 && !jobs.is_busy(shard)
                 && !known.entry(shard).or_default().is_idle(&replica)
             {
-                let (weak, mut progress) = (weak.clone(), known.remove(&shard).unwrap_or_default());
+                let weak = weak.clone();
+                let mut progress = known.remove(&shard).unwrap_or_default();
                 jobs.start(shard, async move {
                     // After a failure, this leader or the next one tries again.
                     drain(&weak, &replica, &mut progress).await;
@@ -121,7 +122,8 @@ impl Progress {
             self.queues.clear();
             self.rewind = Some(Instant::now() + TIMER_REWIND_INTERVAL);
         }
-        let (mut owners, mut next) = (vec![], now.after(TIMER_LOOKAHEAD_MS));
+        let mut owners = vec![];
+        let mut next = now.after(TIMER_LOOKAHEAD_MS);
         for owner in TimerQueue::owners(view)? {
             let queue = self.queues.entry(owner).or_insert_with(|| TimerQueue::new(owner));
             if let Some(first) = queue.peek(view, Some(next.max(now)), 1)?.pop() {
@@ -152,10 +154,12 @@ async fn drain(
     loop {
         let runner =
             runner.upgrade().filter(|it| it.node.leads(replica.id) && replica.has_quorum())?;
-        let (now, mut fired) = (replica.now(), 0);
+        let now = replica.now();
+        let mut fired = 0;
         let owners = replica.reader.read(|view, header| progress.due_owners(view, &header, now));
         for owner in owners.ok()? {
-            let (queue, size) = (progress.queues.get_mut(&owner)?, sizes.entry(owner).or_insert(1));
+            let queue = progress.queues.get_mut(&owner)?;
+            let size = sizes.entry(owner).or_insert(1);
             let due = replica.reader.read(|view, _| {
                 let due = queue.peek(view, Some(now), *size)?.into_iter();
                 due.map(|queued| Ok((queued.load(view)?, queued))).collect()
@@ -178,10 +182,14 @@ async fn fire(
     due: Vec<((Timer, TimerRun), QueuedTimer)>,
 ) -> Option<usize> {
     access::ensure_current(&runner.access).await.ok()?;
-    let (mut entries, mut paying, mut pass) = (EntryBatch::default(), vec![], None);
-    let (executor, stamp) = (Executor::apply(replica.id), replica.now());
+    let mut entries = EntryBatch::default();
+    let mut paying = vec![];
+    let mut pass = None;
+    let executor = Executor::apply(replica.id);
+    let stamp = replica.now();
     for ((mut timer, mut run), queued) in due {
-        let (mut payers, mut owner) = (Payers::default(), Owner::ADMIN);
+        let mut payers = Payers::default();
+        let mut owner = Owner::ADMIN;
         run.scope = None;
         if let Some(author) = author_of(runner, &timer) {
             let call = &mut timer.call;
@@ -203,10 +211,13 @@ async fn fire(
             payers.meters().for_each(|meter| meter.charge(1));
             run.scope = Some(timer.call.scope);
         }
-        let (tenant, command) =
-            ((!owner.is_admin()).then(|| owner.into()), Command::FireTimer(run));
-        let (seed, caller) = (rand::random(), Caller::LOCAL);
-        let (request, claim, layout) = (None, None, replica.reader.router().layout());
+        let tenant = (!owner.is_admin()).then(|| owner.into());
+        let command = Command::FireTimer(run);
+        let seed = rand::random();
+        let caller = Caller::LOCAL;
+        let request = None;
+        let claim = None;
+        let layout = replica.reader.router().layout();
         entries.push(&Entry { stamp, seed, caller, tenant, request, command, claim, layout });
         paying.push(payers);
         queue.skip(&queued);

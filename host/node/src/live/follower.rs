@@ -202,7 +202,8 @@ pub async fn changed_keys(
         let until = Instant::now() + CHANGED_KEYS_WAIT;
         replica.watchers.wait(&replica.reader, &KeyRange::all(), after, until).await;
     }
-    let (mut keys, mut bytes) = (vec![], 0);
+    let mut keys = vec![];
+    let mut bytes = 0;
     let read = replica.reader.changes(after, &mut |set| {
         if bytes > CHANGES_READ_BYTES {
             return false;

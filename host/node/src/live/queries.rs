@@ -25,7 +25,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::access::scope_of;
-use crate::functions::{Dependencies, FunctionRunner, answer, query_tracked};
+use crate::functions::{Dependencies, FunctionRunner, query_tracked, respond};
 use crate::limits::{
     LIVE_BYTES_MAX, LIVE_CLOCK_INTERVAL, LIVE_IDLE_MAX, LIVE_RANGE_BYTES, LIVE_SLOT_BYTES,
     LIVE_STALE_MS_MAX, LIVE_SWEEP_INTERVAL,
@@ -78,7 +78,8 @@ impl LiveQueries {
             let reason = "a live query cannot be a dry run or have preconditions".into();
             return Err(ErrorReply::Invalid { reason });
         }
-        let (node, shard) = (&runner.node, query.shard);
+        let node = &runner.node;
+        let shard = query.shard;
         let sweep = || node.tasks().spawn(Sweeper(self.clone()).run(Arc::downgrade(node)));
         self.sweeper.call_once(sweep);
         let wait = Duration::from_millis(wait_ms.min(CHANGES_WAIT_MS_MAX).into());
@@ -140,7 +141,9 @@ impl LiveQueries {
             return Ok(());
         }
         series.state().started += 1;
-        let (node, query, number) = (&poll.runner.node, &poll.query, series.state().started);
+        let node = &poll.runner.node;
+        let query = &poll.query;
+        let number = series.state().started;
         let component = (query.shard, query.call.component.clone());
         let deployment = Deployment::read(node, &component)?;
         let (reply, mut read) = query_tracked(poll.runner, poll.from, query.clone()).await?;
@@ -150,7 +153,7 @@ impl LiveQueries {
             series.split();
             return Ok(());
         }
-        let reply = answer(reply, false)?;
+        let reply = respond(reply, false)?;
         self.reserve(series, poll.runner.access.grants.owner(poll.from), size(&reply, &read))?;
         if is_injected(Bug::HomeShardOnly) {
             read.reads.retain(|shard, _| *shard == query.shard);
@@ -174,7 +177,8 @@ impl LiveQueries {
 
     /// Accounts for the memory of a new evaluation, reusing the owner's slots of the previous one.
     fn reserve(&self, series: &Series, owner: Owner, bytes: usize) -> Result<(), ErrorReply> {
-        let (slots, needed) = (&mut series.state().slots, 1 + bytes / LIVE_SLOT_BYTES);
+        let slots = &mut series.state().slots;
+        let needed = 1 + bytes / LIVE_SLOT_BYTES;
         let own = slots.iter().filter(|slot| slot.owner() == owner).count();
         let more: Option<Vec<_>> = (own..needed).map(|_| self.memory.take(owner)).collect();
         slots.extend(more.ok_or(ErrorReply::TooManyLiveQueries)?);
@@ -185,7 +189,9 @@ impl LiveQueries {
 
     /// Drops idle series, and invalidates results whose code, leader or time is out of date.
     fn sweep(&self, node: &LocalNode) {
-        let (now, mut deployments, mut all) = (Instant::now(), BTreeMap::new(), vec![]);
+        let now = Instant::now();
+        let mut deployments = BTreeMap::new();
+        let mut all = vec![];
         self.series().retain(|_, series| {
             let is_polled = Arc::strong_count(series) > 1;
             all.push(series.clone());

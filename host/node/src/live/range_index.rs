@@ -37,7 +37,8 @@ impl RangeIndex {
 
     /// Returns the reader of each range that contains `key`.
     pub fn find(&self, key: &[u8]) -> Vec<u64> {
-        let (mut found, mut longest) = (vec![], Some(key.len()));
+        let mut found = vec![];
+        let mut longest = Some(key.len());
         while let Some(length) = longest
             && let Some((prefix, filed)) =
                 self.0.range::<[u8], _>((Unbounded, Included(&key[..length]))).next_back()
@@ -77,7 +78,8 @@ mod tests {
             bounds in prop::collection::vec((key(), prop::option::weighted(0.9, key())), 0..60),
             key in key(),
         ) {
-            let (mut index, mut expected) = (RangeIndex::default(), vec![]);
+            let mut index = RangeIndex::default();
+            let mut expected = vec![];
             for (id, (start, end)) in (0..).zip(bounds) {
                 let ranges = [KeyRange { start, end }];
                 index.insert(id, &ranges);

@@ -31,7 +31,7 @@ pub struct Series {
     /// Notified when the result changes or turns out to depend on the caller.
     pub changed: Notify,
     /// Held by the poll that will handle the next invalidation.
-    turn: AsyncMutex<()>,
+    running: AsyncMutex<()>,
     state: Mutex<State>,
 }
 
@@ -70,8 +70,8 @@ pub struct Deployment {
 
 impl Series {
     pub fn new(is_private: bool) -> Series {
-        let (staleness, evaluating, changed, turn, state) = Default::default();
-        Series { id: rand::random(), is_private, staleness, evaluating, changed, turn, state }
+        let (staleness, evaluating, changed, running, state) = Default::default();
+        Series { id: rand::random(), is_private, staleness, evaluating, changed, running, state }
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {
@@ -93,11 +93,12 @@ impl Series {
         let changed = self.changed.notified();
         self.state().latest.as_ref().filter(|latest| latest.digest == seen.digest)?;
         let invalidated = async {
-            let turn = self.turn.lock().await;
+            let running = self.running.lock().await;
             loop {
-                let (advanced, number) = (self.staleness.advanced.notified(), self.number());
+                let advanced = self.staleness.advanced.notified();
+                let number = self.number();
                 if self.staleness.covers(number) {
-                    return (number, turn);
+                    return (number, running);
                 }
                 advanced.await;
             }
@@ -105,7 +106,7 @@ impl Series {
         tokio::select! {
             biased;
             () = changed => None,
-            turn = invalidated => Some(turn),
+            running = invalidated => Some(running),
             () = sleep(wait) => None,
         }
     }

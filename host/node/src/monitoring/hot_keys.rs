@@ -44,8 +44,8 @@ mod tests {
 
     #[test]
     fn hot_key_is_tracked_among_many_cold_ones_until_it_cools() {
-        let (mut keys, key) =
-            (HotKeys::default(), |number: u32| Key::new(number.to_string()).unwrap());
+        let mut keys = HotKeys::default();
+        let key = |number: u32| Key::new(number.to_string()).unwrap();
         (0..100_000).for_each(|number| keys.record(key(if number % 20 == 0 { 0 } else { number })));
         assert!(keys.all().len() <= HOT_KEYS_MAX && keys.all().contains(&(key(0), 5_000)));
         (1..10_000).for_each(|number| keys.record(key(number)));

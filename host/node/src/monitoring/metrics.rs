@@ -51,7 +51,8 @@ pub fn metrics(
 
 /// Returns metrics for background work.
 fn activity(node: &LocalNode) -> NodeActivity {
-    let (mut activity, mut peer_lag) = (NodeActivity::default(), BTreeMap::new());
+    let mut activity = NodeActivity::default();
+    let mut peer_lag = BTreeMap::new();
     for replica in node.replicas() {
         let (flushes, snapshots) = replica.reader.flush_and_snapshot_times();
         activity.flushes.add(&flushes);
@@ -94,7 +95,7 @@ fn components(node: &LocalNode) -> Vec<(Name, ComponentHash)> {
     let aliases = replica.reader.read(|view, _| view.components().aliases());
     // If the aliases cannot be read, the metrics are labeled with component hashes.
     let aliases = aliases.unwrap_or_default().into_iter();
-    aliases.map(|(name, alias)| (name, alias.now().component)).collect()
+    aliases.map(|(name, alias)| (name, alias.current().component)).collect()
 }
 
 /// Returns the principals with the highest usage.
@@ -157,7 +158,9 @@ mod tests {
 
     #[test]
     fn get_is_counted_as_its_own_kind() {
-        let (keys, reads, consistency) = (vec![], vec![], Consistency::Linearizable);
+        let keys = vec![];
+        let reads = vec![];
+        let consistency = Consistency::Linearizable;
         let kind = kind_of(&Request::Get { shard: ShardId::new(0), keys, reads, consistency });
         assert_eq!(kind, RequestKind::Get);
     }

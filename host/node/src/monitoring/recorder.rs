@@ -34,7 +34,8 @@ struct KindMetrics {
 impl RequestRecorder {
     /// Creates an empty recorder.
     pub fn new() -> RequestRecorder {
-        let (began, slow) = (Instant::now(), AtomicU64::new(u64::MAX));
+        let began = Instant::now();
+        let slow = AtomicU64::new(u64::MAX);
         let (kinds, hot_keys) = Default::default();
         RequestRecorder { began, kinds, slow, hot_keys }
     }

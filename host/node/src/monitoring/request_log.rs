@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! WARN aspen_node::slow: slow request kind="call" shard=s3 function="bank transfer" ms=812
-//!     access_ms=0 checks_ms=0 turn_ms=500 ...
+//!     access_ms=0 checks_ms=0 queue_wait_ms=500 ...
 //! ```
 
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub struct Waits {
     /// Time spent on checks before the proposal, such as compiling an upload on all nodes.
     pub checks: Duration,
     /// Time spent waiting for a budget, or in admission control for heavy calls.
-    pub turn: Duration,
+    pub queue_wait: Duration,
     /// Time spent waiting for cross-shard transaction locks.
     pub locks: Duration,
     /// Time spent on quorum replication and apply.
@@ -60,7 +60,7 @@ impl SlowRequest {
             ms = ms(took),
             access_ms = ms(waits.access),
             checks_ms = ms(waits.checks),
-            turn_ms = ms(waits.turn),
+            queue_wait_ms = ms(waits.queue_wait),
             locks_ms = ms(waits.locks),
             log_ms = ms(waits.log),
             "slow request"

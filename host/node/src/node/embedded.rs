@@ -75,7 +75,8 @@ pub async fn open_sharded(path: impl AsRef<Path>, shards: u16) -> Result<Embedde
 /// Starts the node stored in a directory, without a network.
 async fn start(directory: Directory) -> Result<Embedded, NodeError> {
     let identity = directory.identity()?;
-    let (address, node_id) = (identity.address, identity.node);
+    let address = identity.address;
+    let node_id = identity.node;
     let log = directory.open_log()?;
     let functions = aspen_functions::Options {
         cache: Some(aspen_functions::CodeCache::for_node(directory.path())),
@@ -86,12 +87,12 @@ async fn start(directory: Directory) -> Result<Embedded, NodeError> {
     let states = directory.path().to_path_buf();
     let config = NodeConfig { identity, states, timing, clock: Clock::system(), cache_bytes: None };
     let node = ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address)), functions).await?;
-    let begun = async {
+    let started = async {
         node.initialize(&[(node_id, address)]).await?;
         node.wait_until_ready().await;
         node.client().await.context(NotReadySnafu)
     };
-    match begun.await {
+    match started.await {
         Ok(client) => {
             let store = Arc::new(Store { node, directory: Mutex::new(Some(directory)) });
             Ok(Embedded { store, client })

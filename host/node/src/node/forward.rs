@@ -48,13 +48,13 @@ pub async fn serve_hop(features: &Features, from: Origin, hop: Hop, batch: Bytes
     // The destination charges for the requests that it serves. Charge for the others here, to limit
     // flooding. The result stands even if the budget is exhausted.
     let account = features.access.grants.find(from.id).map(|client| client.account.clone());
-    if let Some(account) = account.filter(|_| result != Forwarded::Answered) {
+    if let Some(account) = account.filter(|_| result != Forwarded::Responded) {
         let _ = account.meter.admit(units).await;
     }
     if result == Forwarded::Busy {
         let reason = "too many forwarded requests are in flight".into();
         body = reject(&features.node, ErrorReply::Unavailable { reason });
-        result = Forwarded::Answered;
+        result = Forwarded::Responded;
     }
     reply(features, from, result, body)
 }
@@ -105,7 +105,7 @@ async fn execute(features: &Features, client: Origin, batch: Bytes) -> (Forwarde
     let revoked = revoked(access, client.id, Purpose::Client);
     match select(revoked, pin!(serve(features, client, batch))).await {
         Either::Left(_) => (Forwarded::Lost, Bytes::new()),
-        Either::Right((reply, _)) => (Forwarded::Answered, reply),
+        Either::Right((reply, _)) => (Forwarded::Responded, reply),
     }
 }
 

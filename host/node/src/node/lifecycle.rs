@@ -350,7 +350,8 @@ async fn open_replicas(Features { node, access, .. }: &Features) -> Result<(), N
 /// Spawns the tasks that run for the node's lifetime.
 fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     let Features { node, access, runner, attempts, .. } = features;
-    let (tasks, weak) = (node.tasks(), || Arc::downgrade(node));
+    let tasks = node.tasks();
+    let weak = || Arc::downgrade(node);
     tasks.spawn(placement::follow(weak()));
     tasks.spawn(access::follow(weak(), Arc::downgrade(access)));
     tasks.spawn(audit::flush_denials(Arc::downgrade(access), access.audit_queue.clone()));

@@ -28,8 +28,10 @@ impl ShardedRaftNode {
     pub async fn client(&self) -> Result<Client, Error> {
         let make = async {
             let opener = self.local().opener();
-            let (own, transport) = (opener.identity.address, opener.transport.clone());
-            let (node, looks) = (Arc::downgrade(&self.features), AtomicU64::new(0));
+            let own = opener.identity.address;
+            let transport = opener.transport.clone();
+            let node = Arc::downgrade(&self.features);
+            let looks = AtomicU64::new(0);
             let local =
                 LocalTransport { own, node, supervisor: self.supervisor.clone(), transport, looks };
             // The client discovers peers from this node, and prefers it for requests that any node

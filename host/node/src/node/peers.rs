@@ -105,7 +105,11 @@ fn has_gap(request: &AppendEntriesRequest<TypeConfig>) -> bool {
 /// A replica that has lost entries votes as if it still had them (Raft's election restriction,
 /// Ongaro 2014, section 3.6.1). It must not abstain, because it needs a leader to get them back.
 fn voter(replica: &Replica, last: Option<LogId>) -> Result<&Raft, PeerError> {
-    if last < replica.log.promised() { Err(PeerError::Promised) } else { Ok(&replica.raft) }
+    if last < replica.log.acknowledged() {
+        Err(PeerError::MissingEntries)
+    } else {
+        Ok(&replica.raft)
+    }
 }
 
 /// Returns the response for a node that is no longer a member.
@@ -113,8 +117,8 @@ pub fn refuse_non_member() -> Bytes {
     refuse(PeerError::NotMember)
 }
 
-fn reply<T: Serialize>(answer: T) -> Bytes {
-    encode(&Ok::<_, PeerError>(answer))
+fn reply<T: Serialize>(response: T) -> Bytes {
+    encode(&Ok::<_, PeerError>(response))
 }
 
 fn refuse(error: PeerError) -> Bytes {
@@ -198,7 +202,7 @@ async fn dispatch_leader(
         LeaderRequest::View(step) => {
             let by = node.address();
             LeaderReply::View {
-                answer: reads::run_view_step(node, attempts, replica, step).await?,
+                response: reads::run_view_step(node, attempts, replica, step).await?,
                 by,
             }
         }
@@ -264,7 +268,7 @@ mod tests {
         let store = crate::open(directory.path()).await.unwrap();
         store.client().put("k", "v").await.unwrap();
         let replica = store.node().local().replica(ShardId::new(0)).unwrap();
-        replica.log.promise(id(50)).await.unwrap();
+        replica.log.record_acknowledged(id(50)).await.unwrap();
         let votes = |last: Option<u64>| voter(&replica, last.map(id)).is_ok();
         assert_eq!([None, Some(49), Some(50), Some(51)].map(votes), [false, false, true, true]);
         drop(replica);

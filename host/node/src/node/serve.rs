@@ -57,7 +57,7 @@ struct Batch<'a> {
     needs_list: bool,
     /// True if the batch has only one request, so that waiting cannot delay other requests.
     may_wait: bool,
-    begun: Instant,
+    started: Instant,
     waits: Waits,
 }
 
@@ -88,13 +88,14 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         let router = features.node.router();
         (*shard, layout) = (router.shard(key.as_bytes()), router.layout());
     }
-    let (first, begun) = (&requests[0].0, Instant::now());
+    let first = &requests[0].0;
+    let started = Instant::now();
     let needs_list = !access::is_about_node(first);
     // Keep a reference to the client until the response is built; see `access/grants.rs`.
     let client = match identify(features, origin, needs_list).await {
         Ok(client) => client,
         Err(error) => {
-            let took = begun.elapsed();
+            let took = started.elapsed();
             requests.iter().for_each(|(it, _)| features.recorder.record(kind_of(it), None, took));
             record_denial(features, origin, &error);
             return reject(&features.node, error);
@@ -117,8 +118,8 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         has_session: has_session(first),
         needs_list,
         may_wait: requests.len() == 1,
-        begun,
-        waits: Waits { access: begun.elapsed(), ..Waits::default() },
+        started,
+        waits: Waits { access: started.elapsed(), ..Waits::default() },
     };
     let (slots, admitted) = batch.admit(requests).await;
     let span = if batch.may_wait { slots[0].span.clone() } else { Span::none() };
@@ -150,11 +151,14 @@ impl<'a> Batch<'a> {
         &mut self,
         mut requests: Vec<(Request, usize)>,
     ) -> (Vec<Slot<'a>>, Vec<Request>) {
-        let (mut slots, sender) = (Vec::with_capacity(requests.len()), &self.sender);
-        let (mut since, mut deferred_bytes) = (Instant::now(), 0);
+        let mut slots = Vec::with_capacity(requests.len());
+        let sender = &self.sender;
+        let mut since = Instant::now();
+        let mut deferred_bytes = 0;
         let router = self.check_layout();
         for &mut (ref mut request, bytes) in &mut requests {
-            let (kind, is_first) = (kind_of(request), slots.is_empty());
+            let kind = kind_of(request);
+            let is_first = slots.is_empty();
             let admitted = self.admit_one(request, bytes, is_first).await.and_then(|meters| {
                 router.clone()?.map_or(Ok(()), |router| check_shard(&router, request))?;
                 Ok(meters)
@@ -174,7 +178,7 @@ impl<'a> Batch<'a> {
         {
             client.account.meter.charge(deferred_bytes / cost::UNIT_BYTES);
         }
-        add_elapsed(&mut self.waits.turn, &mut since);
+        add_elapsed(&mut self.waits.queue_wait, &mut since);
         let accepted = requests.into_iter().zip(&slots).filter(|(_, slot)| slot.admitted.is_ok());
         let accepted = accepted.map(|((request, _), _)| request).collect();
         (slots, accepted)
@@ -194,7 +198,8 @@ impl<'a> Batch<'a> {
         bytes: usize,
         is_first: bool,
     ) -> Result<Vec<Arc<Meter>>, ErrorReply> {
-        let (access, mut prefixes) = (&self.features.access, vec![]);
+        let access = &self.features.access;
+        let mut prefixes = vec![];
         access::stamp(access, self.sender.client.and_then(|it| it.principal.get()), request);
         if let Some(KnownClient { grant, account, .. }) = self.sender.client {
             let units = cost::before(request, bytes);
@@ -230,7 +235,8 @@ impl<'a> Batch<'a> {
     /// Executes requests, including the extra steps required for cluster changes. Those changes and
     /// requests to the system group are never batched.
     async fn execute(&mut self, mut requests: Vec<Request>) -> Results {
-        let (features, sender) = (self.features, &self.sender);
+        let features = self.features;
+        let sender = &self.sender;
         let Features { node, access, watch_lag, .. } = features;
         let Some(first) = requests.first() else { return Ok(vec![]) };
         if node.is_stopping() {
@@ -246,7 +252,7 @@ impl<'a> Batch<'a> {
             let before = administration::before(access, sender, protocol, first, change);
             Box::pin(before).await.map_err(|error| match error {
                 // Only the audit event is in doubt; the change itself has not been proposed.
-                ErrorReply::OutcomeUnknown => crate::replication::system::silent(),
+                ErrorReply::OutcomeUnknown => crate::replication::system::unresponsive(),
                 error => error,
             })?;
         }
@@ -280,7 +286,8 @@ impl<'a> Batch<'a> {
 
     /// Records, redacts, encodes and charges each response.
     fn respond(&self, slots: Vec<Slot<'_>>, results: Results) -> Bytes {
-        let (node, took) = (&self.features.node, self.begun.elapsed());
+        let node = &self.features.node;
+        let took = self.started.elapsed();
         // The timestamp must be at least as recent as every response in the batch. The system
         // group's time is not reported.
         let shard = self.shard.filter(|shard| *shard != ShardId::SYSTEM);
@@ -295,7 +302,8 @@ impl<'a> Batch<'a> {
                 (Ok(_), Ok(results)) => results.next().expect("each request has a result"),
             };
             self.record(slot, &result, took);
-            let (mut response, start) = (result.unwrap_or_else(Response::Error), encoded.len());
+            let mut response = result.unwrap_or_else(Response::Error);
+            let start = encoded.len();
             slot.redactor.response(&mut response);
             let response = with_current_addresses(node.membership(), response);
             append(&mut encoded, &response);
@@ -320,7 +328,9 @@ impl<'a> Batch<'a> {
 
     /// Adds a request to the metrics, the logs and, if it was denied, the audit log.
     fn record(&self, slot: &Slot<'_>, result: &Result<Response, ErrorReply>, took: Duration) {
-        let (recorder, origin, kind) = (&self.features.recorder, self.sender.origin, slot.kind);
+        let recorder = &self.features.recorder;
+        let origin = self.sender.origin;
+        let kind = slot.kind;
         match result {
             // The request is counted when the client sends it again.
             Err(ErrorReply::Deferred) => return,
@@ -333,7 +343,9 @@ impl<'a> Batch<'a> {
             && kind != RequestKind::Watch
             && recorder.is_slow(took)
         {
-            let (from, shard, function) = (origin.id, self.shard, function.clone());
+            let from = origin.id;
+            let shard = self.shard;
+            let function = function.clone();
             SlowRequest { from, kind, shard, function }.log(took, &self.waits);
         }
     }

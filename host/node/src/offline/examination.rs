@@ -41,7 +41,8 @@ pub async fn examine_directory(
     }
     let log = directory.open_log()?;
     for shard in [ShardId::SYSTEM].into_iter().chain((0..identity.shards).map(ShardId::new)) {
-        let (dir, log) = (directory.shard(shard), log.shard(shard));
+        let dir = directory.shard(shard);
+        let log = log.shard(shard);
         // After a replica moves to another node, only its Raft vote remains here.
         if dir.exists() || log.last().is_some() {
             found(&identity, examine_replica(&dir, &identity, shard, log).await?);

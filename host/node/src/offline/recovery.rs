@@ -96,20 +96,23 @@ pub async fn recover(
     progress: impl Fn(ShardId),
 ) -> Result<Recovered, NodeError> {
     let (cluster, router) = RecoverySource::cluster_of(sources)?;
-    let (mut shards, mut unreadable) = (vec![], vec![]);
+    let mut shards = vec![];
+    let mut unreadable = vec![];
     for shard in router.all().chain([ShardId::SYSTEM]) {
         let mut replicas: Vec<_> = sources.iter().map(|it| (it, it.log.shard(shard))).collect();
         replicas.retain(|(_, log)| log.last().is_some());
         replicas.sort_by_key(|(_, log)| std::cmp::Reverse(log.last()));
-        // If `promised` is set, the replica is missing entries that it acknowledged.
-        let whole = replicas.iter().filter(|(_, log)| log.promised().is_none());
+        // If `acknowledged` is set, the replica is missing entries that it acknowledged.
+        let whole = replicas.iter().filter(|(_, log)| log.acknowledged().is_none());
         let mut present: BTreeSet<u64> = whole.map(|(it, _)| it.identity.node.get()).collect();
         for (source, log) in replicas {
-            let (node, dir) = (source.identity.node, shard_directory(scratch, shard));
+            let node = source.identity.node;
+            let dir = shard_directory(scratch, shard);
             let dir = dir.with_extension(node.to_string());
             match rebuild(source, shard, router, &dir, functions).await {
                 Ok(state) => {
-                    let (time, is_complete) = (state.header().clock, state.has_quorum(&present));
+                    let time = state.header().clock;
+                    let is_complete = state.has_quorum(&present);
                     shards.push(RecoveredShard { shard, node, time, is_complete, state, log });
                     break;
                 }
@@ -132,7 +135,7 @@ pub async fn recover(
 }
 
 fn no_replica(unreadable: &[(NodeId, ShardId, String)]) -> String {
-    let reason = |(node, shard, why): &(_, _, _)| format!(" ({shard} on {node}: {why})");
+    let reason = |(node, shard, reason): &(_, _, _)| format!(" ({shard} on {node}: {reason})");
     format!(
         "they contain no readable replica{}",
         unreadable.first().map(reason).unwrap_or_default()

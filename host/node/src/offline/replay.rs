@@ -129,7 +129,8 @@ fn run(
     index: u64,
 ) -> Result<Vec<ReplayReport>, ReplayError> {
     let after = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index + 1);
-    let (first, end) = (after(replay.applied()), after(log.last()));
+    let first = after(replay.applied());
+    let end = after(log.last());
     // The log is only purged up to a snapshot, so a gap means that the snapshot is corrupt.
     let there = if after(log.purged()) <= first { first..end } else { end..end };
     ensure!(there.contains(&index), NotThereSnafu { shard, index, there });
@@ -185,7 +186,8 @@ impl Functions for Recorder {
         let seen = ReadTrace::new(view);
         let result = self.functions.call(&seen, input)?;
         let (reads, more_reads) = seen.into_reads();
-        let (writes, log) = (result.writes.clone(), result.clone().take_lines());
+        let writes = result.writes.clone();
+        let log = result.clone().take_lines();
         let did = DryRun { reads, more_reads, writes, log };
         let call = (input.component, did, result.fuel);
         *self.call.lock() = Some(call);

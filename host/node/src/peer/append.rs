@@ -62,8 +62,10 @@ impl Follower for RemoteFollower {
     async fn append(&self, request: Append, is_pipelined: bool) -> Appended {
         // Read the last acknowledged entry before sending. If an entry is acknowledged while the
         // request is in flight, a rejection does not prove that the entry was lost.
-        let (acknowledged, previous) = (self.acknowledged(&request.vote), request.prev_log_id);
-        let (timing, has_entries) = (self.replica.timing(), !request.entries.is_empty());
+        let acknowledged = self.acknowledged(&request.vote);
+        let previous = request.prev_log_id;
+        let timing = self.replica.timing();
+        let has_entries = !request.entries.is_empty();
         let wait = timing.allow(APPEND_WAIT, APPEND_ROUND_TRIPS);
         let message = if is_pipelined { PeerMessage::AppendNext } else { PeerMessage::Append };
         let response = if self.purpose == Purpose::Raft {
@@ -202,9 +204,9 @@ mod tests {
             _: Bytes,
             _: Duration,
         ) -> BoxFuture<Result<Bytes, NetError>> {
-            let answered = self.established + self.round_trip;
+            let responded = self.established + self.round_trip;
             Box::pin(async move {
-                sleep_until(answered).await;
+                sleep_until(responded).await;
                 Ok(encode(&Ok::<_, PeerError>(AppendReply::Ok(None))))
             })
         }

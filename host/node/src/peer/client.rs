@@ -78,7 +78,8 @@ impl PeerReplica {
 
     /// Returns true if this replica responds and still follows the leader that holds `vote`.
     pub async fn confirms(&self, vote: Vote) -> bool {
-        let (message, deadline) = (PeerMessage::ConfirmLeader(vote), self.timing().heartbeat());
+        let message = PeerMessage::ConfirmLeader(vote);
+        let deadline = self.timing().heartbeat();
         self.send(Purpose::Raft, message, deadline).await.unwrap_or(false)
     }
 

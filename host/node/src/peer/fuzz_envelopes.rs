@@ -68,10 +68,11 @@ fn envelopes() -> Vec<Envelope> {
     let ask = || VoteRequest::new(vote, Some(log_id(300)));
     let last_membership = membership();
     let meta = aspen_store::SnapshotMeta { last_log_id: Some(log_id(300)), last_membership };
-    let (checksum, data) = ([7; 32], Bytes::from_static(b"piece"));
+    let checksum = [7; 32];
+    let data = Bytes::from_static(b"piece");
     let chunk = SnapshotChunk { vote, meta, bytes: 300, checksum, offset: 0, data };
     let wanted = SnapshotPartRequest { at_least: 300, checksum: Some(checksum), offset: 7 };
-    let txn = TxnId { begun: Timestamp::new(300), coordinator: ShardId::new(2), nonce: 9 };
+    let txn = TxnId { started: Timestamp::new(300), coordinator: ShardId::new(2), nonce: 9 };
     let view = ViewId::new(300);
     let messages = [
         PeerMessage::AppendNext(append.clone()),
@@ -101,7 +102,7 @@ fn envelopes() -> Vec<Envelope> {
     messages.into_iter().map(envelope).collect()
 }
 
-fn answers() -> Vec<Vec<u8>> {
+fn responses() -> Vec<Vec<u8>> {
     let vote = Vote::new_committed(3, 1);
     let stopped = PeerError::Stopped { reason: "why".into() };
     let digest = Digest::new(0x0102_0304_0506_0708);
@@ -128,9 +129,12 @@ fn answers() -> Vec<Vec<u8>> {
             aspen_core::ids::Timestamp::new(300),
         ))),
         encode(&Ok::<_, PeerError>(LeaderReply::Settled(Some(Decision::Abort)))),
-        encode(&Ok::<_, PeerError>(LeaderReply::View { answer: ViewReply::Full, by: "a".into() })),
+        encode(&Ok::<_, PeerError>(LeaderReply::View {
+            response: ViewReply::Full,
+            by: "a".into(),
+        })),
         encode(&Err::<(), _>(stopped)),
-        encode(&Err::<(), _>(PeerError::Promised)),
+        encode(&Err::<(), _>(PeerError::MissingEntries)),
     ]
     .into_iter()
     .map(|bytes| bytes.to_vec())
@@ -150,18 +154,18 @@ fn check<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(), TestCaseEr
     Ok(())
 }
 
-fn check_answers(bytes: &[u8]) -> Result<(), TestCaseError> {
-    type Answer<T> = Result<T, PeerError>;
-    check::<Answer<AppendReply>>(bytes)?;
-    check::<Answer<VoteResponse<aspen_store::TypeConfig>>>(bytes)?;
-    check::<Answer<Option<u64>>>(bytes)?;
-    check::<Answer<SnapshotProgress>>(bytes)?;
-    check::<Answer<DigestReply>>(bytes)?;
-    check::<Answer<Option<SnapshotPart>>>(bytes)?;
-    check::<Answer<PlacementMap>>(bytes)?;
-    check::<Answer<u32>>(bytes)?;
-    check::<Answer<Vec<ConfirmedShard>>>(bytes)?;
-    check::<Answer<LeaderReply>>(bytes)
+fn check_responses(bytes: &[u8]) -> Result<(), TestCaseError> {
+    type Reply<T> = Result<T, PeerError>;
+    check::<Reply<AppendReply>>(bytes)?;
+    check::<Reply<VoteResponse<aspen_store::TypeConfig>>>(bytes)?;
+    check::<Reply<Option<u64>>>(bytes)?;
+    check::<Reply<SnapshotProgress>>(bytes)?;
+    check::<Reply<DigestReply>>(bytes)?;
+    check::<Reply<Option<SnapshotPart>>>(bytes)?;
+    check::<Reply<PlacementMap>>(bytes)?;
+    check::<Reply<u32>>(bytes)?;
+    check::<Reply<Vec<ConfirmedShard>>>(bytes)?;
+    check::<Reply<LeaderReply>>(bytes)
 }
 
 fn valid() -> Vec<Vec<u8>> {
@@ -181,7 +185,7 @@ proptest! {
         // Prepend the format byte, obtained by encoding an empty message.
         let bytes = [&encode(&())[..], &bytes].concat();
         check::<Envelope>(&bytes)?;
-        check_answers(&bytes)?;
+        check_responses(&bytes)?;
     }
 
     #[test]
@@ -190,7 +194,7 @@ proptest! {
     }
 
     #[test]
-    fn fuzz_envelopes_mutated_responses(bytes in mutated(answers())) {
-        check_answers(&bytes)?;
+    fn fuzz_envelopes_mutated_responses(bytes in mutated(responses())) {
+        check_responses(&bytes)?;
     }
 }

@@ -42,7 +42,7 @@ pub enum LeaderReply {
     /// The members.
     Members(Vec<NodeId>),
     /// The result of the step, and the address of the node that ran it.
-    View { answer: ViewReply, by: String },
+    View { response: ViewReply, by: String },
     /// This node is not the leader. Carries the likely leader's address, if known.
     NotLeader(Option<String>),
     /// No quorum is available, or the result is unknown.
@@ -75,7 +75,7 @@ pub enum SnapshotStep {
 /// The result of a [`SnapshotStep`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SnapshotReply {
-    Begun(Timestamp, Revision),
+    Started(Timestamp, Revision),
     /// `validate_after` is set if the shard could still commit at the snapshot's time.
     Read {
         response: Response,

@@ -105,7 +105,9 @@ impl Membership {
     pub fn new(identity: &Identity) -> Self {
         let initial_members = Members::at(identity.peers.iter().cloned());
         let rescuer = identity.rescuer;
-        let (own, members, outsider) = (identity.address, RwLock::default(), Default::default());
+        let own = identity.address;
+        let members = RwLock::default();
+        let outsider = Default::default();
         let (own_operator, (operators, members_changed)) = (identity.operator, Default::default());
         Self {
             node: identity.node,
@@ -142,7 +144,7 @@ impl Membership {
     pub fn set_members(&self, members: Members) {
         let mut lists = self.members.write();
         lists.own = members;
-        self.forget_moves(&mut lists);
+        self.expire_moves(&mut lists);
         self.members_changed.notify_waiters();
     }
 
@@ -151,14 +153,14 @@ impl Membership {
         let mut lists = self.members.write();
         if members.epoch > lists.reported.epoch {
             lists.reported = members;
-            self.forget_moves(&mut lists);
+            self.expire_moves(&mut lists);
             self.members_changed.notify_waiters();
         }
     }
 
     /// Discards address changes that the map already reflects, because a member may later return to
     /// its old address.
-    fn forget_moves(&self, lists: &mut MemberLists) {
+    fn expire_moves(&self, lists: &mut MemberLists) {
         let known = self.latest(lists).addresses.clone();
         let is_new = |key: &PeerId, to: &Move| {
             known.iter().any(|known| known.id == *key && known.addr == to.from)

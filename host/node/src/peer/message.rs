@@ -134,7 +134,7 @@ pub enum PeerError {
     #[snafu(display("the replica has stopped: {reason}"))]
     Stopped { reason: String },
     #[snafu(display("the replica is missing entries that it previously acknowledged"))]
-    Promised,
+    MissingEntries,
     #[snafu(display("the sender is not a node of this cluster"))]
     NotMember,
 }

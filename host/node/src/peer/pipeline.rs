@@ -58,7 +58,8 @@ where
     S: Stream<Item = Append> + Send + Unpin,
 {
     let (rest, sent, replies, announced) = Default::default();
-    let (input, phase) = (input.fuse(), Phase::Probing);
+    let input = input.fuse();
+    let phase = Phase::Probing;
     let pipeline = Pipeline { follower, input, phase, rest, sent, replies, announced };
     stream::unfold(Box::new(pipeline), |mut it| async move { Some((it.next().await?, it)) })
 }
@@ -114,7 +115,8 @@ impl<F: Follower, S: Stream<Item = Append> + Unpin> Pipeline<'_, F, S> {
             let is_near = self.follower.round_trip().is_some_and(|it| it < PIPELINE_DELAY);
             let has_entries = newest.last != newest.previous;
             let may_overlap = has_capacity && !self.input.is_done() && !(is_near && has_entries);
-            let (follower, input) = (self.follower, &mut self.input);
+            let follower = self.follower;
+            let input = &mut self.input;
             let overlapping = async move {
                 if has_entries {
                     sleep_until(newest.at + PIPELINE_DELAY).await;
@@ -150,7 +152,9 @@ impl<F: Follower, S: Stream<Item = Append> + Unpin> Pipeline<'_, F, S> {
         let limit =
             if self.phase == Phase::Probing { APPEND_PROBE_BYTES } else { APPEND_BYTES_MAX };
         let entries = request.entries.split_off(fitting(&request.entries, limit));
-        let (vote, previous, at) = (request.vote, request.prev_log_id, Instant::now());
+        let vote = request.vote;
+        let previous = request.prev_log_id;
+        let at = Instant::now();
         let last = request.entries.last().map(|entry| entry.log_id);
         if !entries.is_empty() {
             self.rest = Some(Append { prev_log_id: last, entries, ..request });
@@ -279,12 +283,12 @@ mod tests {
         }));
         let round_trip = Duration::from_millis(round_trip_ms);
         let follower = Delayed { round_trip, commits: Mutex::default() };
-        let begun = Instant::now();
+        let started = Instant::now();
         let timed = |it: Appended| {
-            (it.map_or(0, |it| it.unwrap().unwrap().index), begun.elapsed().as_millis())
+            (it.map_or(0, |it| it.unwrap().unwrap().index), started.elapsed().as_millis())
         };
         let replies = pipeline(&follower, stream::iter(requests)).map(timed).collect().await;
-        (replies, follower.commits.into_inner().unwrap())
+        (replies, follower.commits.into_inner())
     }
 
     #[tokio::test(start_paused = true)]
@@ -299,7 +303,8 @@ mod tests {
     async fn stream_ends_if_its_next_entry_has_been_purged() {
         let after_gap = RaftEntry { log_id: id(2), payload: EntryPayload::Blank };
         for (entries, expected) in [(vec![after_gap], vec![false]), (vec![], vec![true, false])] {
-            let (vote, prev_log_id) = (Vote::new_committed(1, 1), Some(id(0)));
+            let vote = Vote::new_committed(1, 1);
+            let prev_log_id = Some(id(0));
             let request = Append { vote, prev_log_id, entries, leader_commit: Some(id(2)) };
             let requests = Box::pin(stream::repeat(request).take(5).then(|request| async {
                 tokio::time::sleep(2 * COMMIT_WAIT).await;

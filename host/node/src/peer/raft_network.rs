@@ -50,7 +50,8 @@ pub struct RaftPeer {
 impl RaftNetwork {
     /// Returns the network and a slot for the metrics of the group that uses it.
     pub fn new(network: ShardNetwork, log: ShardLog, reader: StateReader) -> (Self, Metrics) {
-        let (metrics, log_floor) = (Metrics::default(), watch::Sender::new(0));
+        let metrics = Metrics::default();
+        let log_floor = watch::Sender::new(0);
         (RaftNetwork { network, log, log_floor, reader, metrics: metrics.clone() }, metrics)
     }
 }
@@ -59,8 +60,10 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
     type Network = RaftPeer;
 
     async fn new_client(&mut self, id: u64, node: &openraft::BasicNode) -> RaftPeer {
-        let (replica, metrics) = (self.network.peer(&node.addr), self.metrics.clone());
-        let (log, log_floor) = (self.log.clone(), self.log_floor.clone());
+        let replica = self.network.peer(&node.addr);
+        let metrics = self.metrics.clone();
+        let log = self.log.clone();
+        let log_floor = self.log_floor.clone();
         let member =
             RemoteFollower { id, replica, metrics, log, log_floor, purpose: Purpose::Data };
         RaftPeer { member, reader: self.reader.clone() }
@@ -91,10 +94,10 @@ impl RaftPeer {
             SnapshotProgress::Installed(response) => return Ok(response),
             SnapshotProgress::More { received } => received,
         };
-        let (begun, (offsets, last)) =
+        let (started, (offsets, last)) =
             (Instant::now(), chunk_offsets(start, snapshot.snapshot.bytes));
         let send = |offset| async move {
-            sleep_until(begun + snapshot_time(offset - start)).await;
+            sleep_until(started + snapshot_time(offset - start)).await;
             self.send_chunk(vote, snapshot, offset).await
         };
         let mut replies = stream::iter(offsets).map(send).buffered(SNAPSHOT_CHUNKS_IN_FLIGHT_MAX);
@@ -117,11 +120,14 @@ impl RaftPeer {
     ) -> Result<SnapshotProgress, StreamingError<TypeConfig>> {
         let Snapshot { meta, snapshot: file } = snapshot;
         let data = self.reader.snapshot_chunk(file, offset, SNAPSHOT_CHUNK_BYTES);
-        let (data, meta) = (data.map_err(unreachable)?, meta.clone());
-        let (bytes, checksum) = (file.bytes, file.checksum);
+        let data = data.map_err(unreachable)?;
+        let meta = meta.clone();
+        let bytes = file.bytes;
+        let checksum = file.checksum;
         let wait = chunk_wait(offset + data.len() as u64, bytes);
         let chunk = SnapshotChunk { vote, meta, bytes, checksum, offset, data };
-        let (replica, message) = (&self.member.replica, PeerMessage::Snapshot(chunk));
+        let replica = &self.member.replica;
+        let message = PeerMessage::Snapshot(chunk);
         replica.send(Purpose::Snapshot, message, wait).await.map_err(unreachable)
     }
 }

@@ -165,7 +165,8 @@ mod tests {
         let timing = NetworkTiming::new(&raft_config(&Timing::default(), 8, 1).unwrap());
         let timeouts = |measured, replicated, fixed: Option<u64>| {
             let peer = Measurement { round_trip: ms(measured), needed: ms(0) };
-            let (peers, replicated) = ([(NodeId::new(2), peer)].into(), ms(replicated));
+            let peers = [(NodeId::new(2), peer)].into();
+            let replicated = ms(replicated);
             let fixed = fixed.map(ms);
             timing.update(|known| *known = RoundTrips { fixed, replicated, peers, late: None });
             (timing.status().heartbeat_ms, timing.status().election_ms)

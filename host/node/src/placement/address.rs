@@ -59,7 +59,8 @@ async fn report_all(node: &LocalNode, hints: &[PeerAddr]) {
     let known = node.membership().addresses().into_iter();
     let known = known.flat_map(|member| [node.membership().current_address(&member), member]);
     let mut named: Vec<PeerAddr> = known.chain(hints.iter().copied()).collect();
-    let (mut reported, mut asked) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut reported = BTreeSet::new();
+    let mut asked = FuturesUnordered::new();
     loop {
         for member in named {
             let is_other = member.id != node.opener().identity.address.id;
@@ -67,8 +68,8 @@ async fn report_all(node: &LocalNode, hints: &[PeerAddr]) {
                 asked.push(report(node, member));
             }
         }
-        let Some(answer) = asked.next().await else { return };
-        named = answer;
+        let Some(response) = asked.next().await else { return };
+        named = response;
     }
 }
 
@@ -76,13 +77,15 @@ async fn report_all(node: &LocalNode, hints: &[PeerAddr]) {
 /// that the dialed address is correct, because the transport may have reached the member by another
 /// route. Returns the addresses that the member knows.
 async fn report(node: &LocalNode, member: PeerAddr) -> Vec<PeerAddr> {
-    let (cluster, shard) = (node.cluster(), ShardId::SYSTEM);
+    let cluster = node.cluster();
+    let shard = ShardId::SYSTEM;
     let message = PeerMessage::Moved { address: node.address() };
     let body = encode(&Envelope { cluster, shard, message });
     let wire = &node.opener().transport.wire;
     let reply = wire.request(&member, Purpose::Raft, body, PEER_QUERY_WAIT).await;
-    let answer = reply.ok().and_then(|reply| decode::<Result<Vec<String>, PeerError>>(&reply).ok());
-    let Some(Ok(named)) = answer else { return vec![] };
+    let response =
+        reply.ok().and_then(|reply| decode::<Result<Vec<String>, PeerError>>(&reply).ok());
+    let Some(Ok(named)) = response else { return vec![] };
     let named: Vec<PeerAddr> = named.iter().filter_map(|address| parse_address(address)).collect();
     if let Some(present) = named.iter().find(|address| address.id == member.id) {
         node.membership().record_address(*present);

@@ -45,10 +45,11 @@ pub async fn balance_leaders(node: Weak<LocalNode>) {
         tokio::time::sleep(pause).await;
         let Some(node) = node.upgrade() else { return };
         let led = node.replicas().filter(|replica| replica.leader() == Some(node.id()));
-        let heard = led.flat_map(|led| led.heard_from().into_iter().map(move |id| (led.id, id)));
+        let in_contact =
+            led.flat_map(|led| led.responsive_members().into_iter().map(move |id| (led.id, id)));
         let since =
             |member| (member, responding.get(&member).copied().unwrap_or_else(Instant::now));
-        responding = heard.map(since).collect();
+        responding = in_contact.map(since).collect();
         pause = transfer_one(&node, &responding).await;
     }
 }
@@ -152,7 +153,8 @@ mod tests {
     fn leader_distribution_converges_and_stays_balanced() {
         let check = |before: &[usize], most: usize| {
             let (after, given) = settle(before.to_vec());
-            let (low, high) = (after.iter().min().unwrap(), after.iter().max().unwrap());
+            let low = after.iter().min().unwrap();
+            let high = after.iter().max().unwrap();
             assert!(high - low <= 1 && given <= most, "{before:?}: {after:?} after {given}");
         };
         check(&[6, 0, 0], 4);
@@ -169,7 +171,8 @@ mod tests {
     #[test]
     fn preferred_zones_take_precedence_over_even_counts() {
         let ([n1, n2, n3], shard) = ([1, 2, 3].map(NodeId::new), ShardId::new(0));
-        let (leads, rank) = (BTreeMap::from([(n1, 7), (n3, 1)]), |id: NodeId| id.get() as usize);
+        let leads = BTreeMap::from([(n1, 7), (n3, 1)]);
+        let rank = |id: NodeId| id.get() as usize;
         let chosen = |me, to: &[NodeId]| choose(me, &leads, rank, to.iter().map(|to| (shard, *to)));
         assert_eq!(chosen(n3, &[n2, n1]), Some((shard, n1)));
         assert_eq!(chosen(n3, &[n2]), Some((shard, n2)));
@@ -178,9 +181,12 @@ mod tests {
 
     #[test]
     fn leadership_moves_to_the_least_loaded_eligible_node() {
-        let (me, n2, n3) = (NodeId::new(1), NodeId::new(2), NodeId::new(3));
+        let me = NodeId::new(1);
+        let n2 = NodeId::new(2);
+        let n3 = NodeId::new(3);
         let leads = BTreeMap::from([(me, 4), (n2, 1)]);
-        let (s0, s1) = (ShardId::new(0), ShardId::new(1));
+        let s0 = ShardId::new(0);
+        let s1 = ShardId::new(1);
         let check = |offers: &[(ShardId, NodeId)], want| {
             assert_eq!(choose(me, &leads, |_| 0, offers.iter().copied()), want);
         };

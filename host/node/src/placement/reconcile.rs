@@ -128,7 +128,8 @@ pub async fn reconcile(node: Weak<LocalNode>) {
             }
             let Some(step) = due(&node, &map, shard, &mut copying) else { continue };
             idle = None;
-            let (node, map) = (node.clone(), map.clone());
+            let node = node.clone();
+            let map = map.clone();
             jobs.start(shard, async move { step.run(&node, &map, shard).await });
         }
     }
@@ -193,8 +194,8 @@ impl Step {
                     done = reconfigure(node, map, &replica) => done,
                     () = leadership_lost(node, shard) => Err("leadership lost".into()),
                 };
-                if let Err(why) = done {
-                    tracing::debug!("{shard}: membership change deferred: {why}");
+                if let Err(reason) = done {
+                    tracing::debug!("{shard}: membership change deferred: {reason}");
                 }
             }
             Step::Spread(alive) => spread(node, &alive).await,

@@ -15,7 +15,7 @@ use openraft::ChangeMembers;
 use crate::limits::HANDOVER_WAIT;
 use crate::peer::PlacementMap;
 use crate::placement::map::{reload_map, update};
-use crate::placement::target::{TargetMembers, has_silent_voter};
+use crate::placement::target::{TargetMembers, has_unresponsive_voter};
 use crate::replica::Replica;
 use crate::replication::LocalNode;
 use crate::replication::system::caught_up;
@@ -34,7 +34,8 @@ pub async fn reconfigure(
     if TargetMembers::of(&node.map(), replica) != wanted {
         return Err("stale placement map".into());
     }
-    let (me, members) = (node.id(), replica.members());
+    let me = node.id();
+    let members = replica.members();
     add_learners(map, replica, &wanted, &members).await?;
     let votes = |id: &NodeId| members.get(id).is_some_and(|(_, votes)| *votes);
     let is_near = |id: &NodeId| *id == me || replica.is_caught_up(*id);
@@ -48,7 +49,7 @@ pub async fn reconfigure(
     }
     let staying = wanted.voters.iter().copied().filter(votes);
     let grows = !new.is_empty() && wanted.voters.len() > replica.voter_count();
-    if grows && has_silent_voter(replica, staying) {
+    if grows && has_unresponsive_voter(replica, staying) {
         return Err("cannot add a voter while another is unresponsive".into());
     }
     if !wanted.voters.contains(&me) {
@@ -97,8 +98,8 @@ async fn step_down(
     new: BTreeSet<NodeId>,
     is_near: impl Fn(&NodeId) -> bool,
 ) -> Result<(), String> {
-    let heard = replica.heard_from();
-    let mut able = wanted.voters.iter().filter(|id| heard.contains(id) && is_near(id));
+    let in_contact = replica.responsive_members();
+    let mut able = wanted.voters.iter().filter(|id| in_contact.contains(id) && is_near(id));
     let mut to = able.clone().find(|id| !new.contains(id));
     if to.is_none() && !new.is_empty() {
         let new = ChangeMembers::AddVoterIds(new.iter().map(|id| id.get()).collect());
@@ -145,8 +146,9 @@ async fn check_removal_seen(
     system: &Replica,
     leave: &BTreeSet<u64>,
 ) -> Result<(), String> {
-    let (members, heard) = (system.members(), system.heard_from());
-    for id in leave.iter().map(|id| NodeId::new(*id)).filter(|id| heard.contains(id)) {
+    let members = system.members();
+    let in_contact = system.responsive_members();
+    for id in leave.iter().map(|id| NodeId::new(*id)).filter(|id| in_contact.contains(id)) {
         let Some((address, _)) = members.get(&id) else { continue };
         let theirs = system.net.peer(address).map().await;
         if theirs.is_some_and(|theirs| theirs.epoch < map.epoch) {
@@ -166,7 +168,8 @@ mod tests {
         let store = crate::open(directory.path()).await.unwrap();
         store.client().put("k", "v").await.unwrap();
         let node = store.node().local();
-        let (replica, map) = (node.replica(ShardId::new(0)).unwrap(), node.map());
+        let replica = node.replica(ShardId::new(0)).unwrap();
+        let map = node.map();
         let mut placement = map.placement.clone();
         placement.shards[0].target.push(NodeId::new(9));
         let old = PlacementMap { epoch: map.epoch - 1, placement };

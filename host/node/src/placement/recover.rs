@@ -82,13 +82,13 @@ impl LostState {
 
 /// Requests a snapshot from the other members until the replica of `shard` is running.
 pub async fn recover(node: Weak<LocalNode>, shard: ShardId, lost: LostState) {
-    for turn in 0.. {
+    for attempt in 0.. {
         let Some(node) = node.upgrade() else { return };
         if node.waiting(shard).is_none() {
             // The replica has moved to another node.
             return;
         }
-        let address = &lost.members[turn % lost.members.len()];
+        let address = &lost.members[attempt % lost.members.len()];
         match recover_from(&node, shard, address, lost.purged).await {
             Ok(()) => return,
             Err(error) => {

@@ -36,12 +36,12 @@ impl TargetMembers {
         let stays = |id: &NodeId| placement.nodes.get(id).is_some_and(|node| !node.leaves);
         let votes = |id: &NodeId| members.get(id).is_some_and(|(_, votes)| *votes);
         let now = placement.nodes.keys().copied().filter(|id| stays(id) && votes(id));
-        let heard = responsive(replica);
+        let in_contact = responsive(replica);
         let others = placement.nodes.keys().copied();
-        let others = others.filter(|id| stays(id) && !votes(id) && heard.contains(id));
+        let others = others.filter(|id| stays(id) && !votes(id) && in_contact.contains(id));
         // While a voter is unresponsive, a new node is promoted only to replace a departing voter.
         // If the new node became a fourth voter and then failed, the group would lose its quorum.
-        let seats = if has_silent_voter(replica, now.clone()) {
+        let seats = if has_unresponsive_voter(replica, now.clone()) {
             replica.voter_count()
         } else {
             SYSTEM_VOTERS_MAX
@@ -50,10 +50,10 @@ impl TargetMembers {
         let mut candidates: Vec<NodeId> = now.chain(others).collect();
         // If a zone has too many voters, keep the leader and those that respond.
         let me = NodeId::new(*replica.raft.node_id());
-        candidates.sort_by_key(|id| (!votes(id), *id != me, !heard.contains(id)));
+        candidates.sort_by_key(|id| (!votes(id), *id != me, !in_contact.contains(id)));
         let voters = placement
             .voters_across_zones(&candidates, seats.min(SYSTEM_VOTERS_MAX))
-            .filter(|voters| 2 * voters.intersection(&heard).count() > voters.len())
+            .filter(|voters| 2 * voters.intersection(&in_contact).count() > voters.len())
             .unwrap_or_else(|| candidates.into_iter().take(seats).collect());
         let learners = placement.nodes.keys().copied().filter(|id| !voters.contains(id)).collect();
         TargetMembers { voters, learners }
@@ -87,15 +87,17 @@ impl TargetMembers {
 
 /// Returns the leader and the members that have responded recently. Call only on the leader.
 pub fn responsive(replica: &Replica) -> BTreeSet<NodeId> {
-    let mut members = replica.heard_from();
+    let mut members = replica.responsive_members();
     members.insert(NodeId::new(*replica.raft.node_id()));
     members
 }
 
 /// Returns true if one of `voters` has not responded recently. Call only on the leader.
-pub fn has_silent_voter(replica: &Replica, mut voters: impl Iterator<Item = NodeId>) -> bool {
-    let (heard, me) = (replica.heard_from(), *replica.raft.node_id());
-    !is_injected(Bug::UnsafeAddVoter) && voters.any(|id| id.get() != me && !heard.contains(&id))
+pub fn has_unresponsive_voter(replica: &Replica, mut voters: impl Iterator<Item = NodeId>) -> bool {
+    let in_contact = replica.responsive_members();
+    let me = *replica.raft.node_id();
+    !is_injected(Bug::UnsafeAddVoter)
+        && voters.any(|id| id.get() != me && !in_contact.contains(&id))
 }
 
 /// Returns the node that creates a new shard's Raft group. The choice rotates by shard, because

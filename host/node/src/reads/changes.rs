@@ -76,7 +76,9 @@ pub async fn changes(
         if !waited.is_woken {
             // An empty page still reports the shard's progress.
             replica.unless_failed(Ok(()))?;
-            let (sets, through, more) = (vec![], waited.unchanged, false);
+            let sets = vec![];
+            let through = waited.unchanged;
+            let more = false;
             return Ok(ChangesPage { sets, after, through, more });
         }
         after = waited.unchanged;
@@ -129,7 +131,8 @@ async fn begin(replica: &Replica, request: &ChangesRequest) -> Result<Revision, 
         replica.ready(Consistency::Stale { max_age_ms: 0 }).await?;
     }
     if after > revision() {
-        let (shard, now) = (request.shard, revision());
+        let shard = request.shard;
+        let now = revision();
         let reason = format!("revision {after} is in the future; {shard} is at {now}");
         return Err(ErrorReply::Invalid { reason });
     }
@@ -143,7 +146,9 @@ fn page(
     request: &ChangesRequest,
 ) -> Result<ChangesPage, ErrorReply> {
     let bytes_max = (request.bytes as usize).min(CHANGES_PAGE_BYTES);
-    let (mut sets, mut bytes, mut read) = (vec![], 0, 0);
+    let mut sets = vec![];
+    let mut bytes = 0;
+    let mut read = 0;
     let mut take = |set: &ChangeSet| {
         if read > CHANGES_READ_BYTES {
             return false;
@@ -161,7 +166,8 @@ fn page(
     let found = found.map_err(compacted)?;
     // The replica may have failed while the client was waiting.
     replica.unless_failed(Ok(()))?;
-    let (through, more) = (found.through, found.through < found.revision);
+    let through = found.through;
+    let more = found.through < found.revision;
     Ok(ChangesPage { sets, after, through, more })
 }
 

@@ -40,8 +40,8 @@ pub async fn open_historical(
 ) -> Result<ViewInfo, ErrorReply> {
     let replica = local_leader(node, shard)?;
     let slot = replica.views.reserve(viewer).ok_or_else(too_many_views)?;
-    let (view, historical) =
-        (ViewId::new(rand::random()), historical(node, &replica, range, at).await?);
+    let view = ViewId::new(rand::random());
+    let historical = historical(node, &replica, range, at).await?;
     replica.views.insert(view, slot, historical, None);
     Ok(ViewInfo { view, parts: vec![(shard, node.address())] })
 }
@@ -67,7 +67,8 @@ pub async fn historical(
         At::Time(time) => wait_until_applied(node, replica, &range, time).await?,
         At::Revision(revision) => {
             replica.ready(Consistency::Linearizable).await?;
-            let (shard, now) = (replica.id, replica.reader.status().header.revision);
+            let shard = replica.id;
+            let now = replica.reader.status().header.revision;
             if revision > now {
                 let reason = format!("revision {revision} is in the future; {shard} is at {now}");
                 return Err(ErrorReply::Invalid { reason });

@@ -38,7 +38,8 @@ pub async fn get_batch(
     replica.ready(consistency).await?;
     let needs_resident = gets.iter().flat_map(|get| &get.reads).any(needs_tombstones);
     let read = move |view: &dyn View, resident: &Resident, header: Header| {
-        let (mut results, mut bytes) = (Vec::with_capacity(gets.len()), 0);
+        let mut results = Vec::with_capacity(gets.len());
+        let mut bytes = 0;
         for Get { keys, reads, .. } in &gets {
             let count = keys.len() + reads.len();
             results.push(if count > TXN_OPS_MAX {
@@ -72,7 +73,8 @@ pub fn records(
     keys: &[Key],
     bytes: &mut usize,
 ) -> Result<GetResult, HostError> {
-    let (mut records, limit) = (Vec::with_capacity(keys.len()), *bytes + READ_BYTES_MAX);
+    let mut records = Vec::with_capacity(keys.len());
+    let limit = *bytes + READ_BYTES_MAX;
     for key in keys {
         let record = view.get(key)?;
         *bytes += key.as_bytes().len() + record.as_ref().map_or(0, |it| it.value.as_bytes().len());
@@ -122,7 +124,9 @@ fn scan_view(replica: &Replica, view: ViewId, request: &ScanRequest) -> Result<P
 pub fn page(view: &dyn View, header: Header, request: &ScanRequest) -> Result<Page, HostError> {
     let limit = (request.limit as usize).min(SCAN_ENTRIES_MAX);
     let bytes_max = (request.bytes as usize).min(SCAN_PAGE_BYTES);
-    let (mut items, mut bytes, mut more) = (vec![], 0, false);
+    let mut items = vec![];
+    let mut bytes = 0;
+    let mut more = false;
     view.scan(&request.range, request.reverse, &mut |key, mut record| {
         if request.keys_only {
             record.value = Value::new([]).expect("an empty value is allowed");

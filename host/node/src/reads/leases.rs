@@ -22,7 +22,8 @@ pub async fn leases(
     let inspect = move |_: &dyn View, resident: &Resident, header: Header| {
         let mut left = resident.leases.after(after);
         let leases = left.by_ref().take(SCAN_ENTRIES_MAX).copied().collect();
-        let (time, more) = (time.max(header.clock), left.next().is_some());
+        let time = time.max(header.clock);
+        let more = left.next().is_some();
         Ok(LeasePage { time, leases, more })
     };
     replica.reader.inspect(inspect).await.map_err(failed)

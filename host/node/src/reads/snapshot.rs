@@ -53,13 +53,13 @@ impl Snapshot {
     pub async fn latest(node: &LocalNode) -> Result<Self, ErrorReply> {
         let begin = |shard| async move {
             match send(node, shard, SnapshotStep::Begin).await? {
-                SnapshotReply::Begun(time, revision) => Ok((time, (shard, revision))),
+                SnapshotReply::Started(time, revision) => Ok((time, (shard, revision))),
                 _ => Err(no_response(shard)),
             }
         };
-        let begun = try_join_all(node.router().all().map(begin)).await?;
-        let (times, included) =
-            (begun.iter().map(|it| it.0), begun.iter().map(|it| it.1).collect());
+        let started = try_join_all(node.router().all().map(begin)).await?;
+        let times = started.iter().map(|it| it.0);
+        let included = started.iter().map(|it| it.1).collect();
         let time = if is_injected(Bug::EarlySnapshot) { times.min() } else { times.max() };
         Ok(Self { is_historical: false, included, ..Self::historical(time.unwrap_or_default()) })
     }
@@ -92,7 +92,8 @@ impl Snapshot {
 
     /// Returns true if the reads since the last call are consistent. Otherwise, repeat them.
     pub async fn validate(&self, node: &LocalNode) -> Result<bool, ErrorReply> {
-        let (time, shards) = (self.time, std::mem::take(&mut *self.unvalidated()));
+        let time = self.time;
+        let shards = std::mem::take(&mut *self.unvalidated());
         let validate = |(shard, after)| send(node, shard, SnapshotStep::Validate { time, after });
         let replies = try_join_all(shards.into_iter().map(validate)).await?;
         let is_valid = replies.iter().all(|reply| matches!(reply, SnapshotReply::Validated(true)));
@@ -113,7 +114,7 @@ pub async fn run_snapshot_step(
     match step {
         SnapshotStep::Begin => {
             let header = replica.reader.status().header;
-            Ok(SnapshotReply::Begun(header.clock, header.revision))
+            Ok(SnapshotReply::Started(header.clock, header.revision))
         }
         SnapshotStep::Read { time, is_historical, request } => {
             read(node, replica, time, is_historical, *request).await

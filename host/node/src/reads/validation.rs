@@ -54,21 +54,22 @@ pub async fn read_unlocked<T: Send + 'static>(
     + 'static,
 ) -> Result<T, ErrorReply> {
     if !needs_resident {
-        let answer = replica.reader.read_cached(|view, header| match header.prepared {
+        let response = replica.reader.read_cached(|view, header| match header.prepared {
             0 => read(view, &Resident::default(), header).map(Result::ok),
             _ => Ok(None),
         });
-        if let Some(answer) = answer.map_err(failed)? {
-            return Ok(answer);
+        if let Some(response) = response.map_err(failed)? {
+            return Ok(response);
         }
     }
     // Only the apply worker has the tombstones and locks.
-    let (until, read) = (Instant::now() + LOCKED_WAIT, Arc::new(read));
+    let until = Instant::now() + LOCKED_WAIT;
+    let read = Arc::new(read);
     loop {
         let read = read.clone();
-        let answer = replica.reader.inspect(move |view, all, header| read(view, all, header));
-        match answer.await.map_err(failed)? {
-            Ok(answer) => return Ok(answer),
+        let response = replica.reader.inspect(move |view, all, header| read(view, all, header));
+        match response.await.map_err(failed)? {
+            Ok(response) => return Ok(response),
             Err(by) => Box::pin(wait_for(node, replica, by, until)).await?,
         }
     }

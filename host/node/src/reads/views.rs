@@ -88,7 +88,8 @@ async fn open_single_shard(
     range: KeyRange,
     viewer: Viewer,
 ) -> Result<ViewInfo, ErrorReply> {
-    let (view, until) = (new_id(), Instant::now() + LOCKED_WAIT);
+    let view = new_id();
+    let until = Instant::now() + LOCKED_WAIT;
     loop {
         match pin(replica, view, range.clone(), viewer, false).await? {
             ViewReply::Locked(by) => wait_for(node, replica, by, until).await?,
@@ -109,7 +110,7 @@ enum ViewFailure {
     /// A shard's leader changed between two steps.
     LeaderChanged,
     /// These shards did not respond.
-    Silent(Vec<String>),
+    Unresponsive(Vec<String>),
 }
 
 /// Opens a view of all shards.
@@ -145,7 +146,7 @@ async fn open_all_shards(
         let _: Result<_, ViewFailure> = all(node, end).await;
         let reason = match failure {
             ViewFailure::Full => return Err(too_many_views()),
-            ViewFailure::Silent(shards) => {
+            ViewFailure::Unresponsive(shards) => {
                 return Err(unavailable(format!("no response from {}", shards.join(", "))));
             }
             ViewFailure::LeaderChanged => "shard leadership changed".to_string(),
@@ -180,20 +181,21 @@ async fn attempt(
 /// Runs a step on all shards and returns the address of the node that handled each shard.
 async fn all(node: &LocalNode, step: ViewStep) -> Result<Vec<(ShardId, String)>, ViewFailure> {
     let step = LeaderRequest::View(step);
-    let answers = join_all(node.router().all().map(|shard| send_step(node, shard, &step))).await;
-    let (mut parts, mut silent) = (vec![], vec![]);
-    for (shard, answer) in node.router().all().zip(answers) {
-        match answer {
-            Some(LeaderReply::View { answer, by }) => match answer {
+    let responses = join_all(node.router().all().map(|shard| send_step(node, shard, &step))).await;
+    let mut parts = vec![];
+    let mut unresponsive = vec![];
+    for (shard, response) in node.router().all().zip(responses) {
+        match response {
+            Some(LeaderReply::View { response, by }) => match response {
                 ViewReply::Done => parts.push((shard, by)),
                 ViewReply::Locked(by) => return Err(ViewFailure::Locked(shard, by)),
                 ViewReply::Full => return Err(ViewFailure::Full),
                 ViewReply::Lost => return Err(ViewFailure::LeaderChanged),
             },
-            _ => silent.push(shard.to_string()),
+            _ => unresponsive.push(shard.to_string()),
         }
     }
-    if silent.is_empty() { Ok(parts) } else { Err(ViewFailure::Silent(silent)) }
+    if unresponsive.is_empty() { Ok(parts) } else { Err(ViewFailure::Unresponsive(unresponsive)) }
 }
 
 /// Sends a step to a shard's leader, retrying if there is no response. A view needs a response from
@@ -204,10 +206,10 @@ async fn send_step(node: &LocalNode, shard: ShardId, step: &LeaderRequest) -> Op
         sleep(node.timing().allow(pause, round_trips)).await;
         send_to_leader(node, shard, step.clone(), VIEW_STEP_WAIT - pause).await
     };
-    let mut answers: FuturesUnordered<_> = VIEW_STEP_PAUSES.map(ask_after).into_iter().collect();
-    while let Some(answer) = answers.next().await {
-        if answer.is_some() {
-            return answer;
+    let mut responses: FuturesUnordered<_> = VIEW_STEP_PAUSES.map(ask_after).into_iter().collect();
+    while let Some(response) = responses.next().await {
+        if response.is_some() {
+            return response;
         }
     }
     None

@@ -63,8 +63,8 @@ impl Batches {
         entries: &EntryBatch,
     ) -> Result<Vec<Bytes>, ReplicaError> {
         let (caller, outcome) = oneshot::channel();
-        let begun = self.queue().add(entries, caller);
-        if let Some(released) = begun {
+        let started = self.queue().add(entries, caller);
+        if let Some(released) = started {
             aspen_store::spawn(self.clone().propose_first(raft.clone(), released));
         }
         // The task exits without replying only when the runtime shuts down.
@@ -108,7 +108,7 @@ impl Queue {
             batch.entries.count() + entries.count() <= BATCH_OPERATIONS_MAX
                 && batch.entries.bytes() + entries.bytes() <= BATCH_BYTES_MAX
         };
-        let begun = (!self.waiting.back().is_some_and(has_capacity)).then(|| {
+        let started = (!self.waiting.back().is_some_and(has_capacity)).then(|| {
             let (hold, released) = oneshot::channel();
             self.hold = (self.in_flight > 0).then_some(hold);
             self.waiting.push_back(Batch::default());
@@ -123,7 +123,7 @@ impl Queue {
         {
             self.hold = None;
         }
-        begun
+        started
     }
 
     /// Records that a proposal has finished.
@@ -137,12 +137,13 @@ impl Queue {
 ///
 /// Guarantees that any error other than [`ReplicaError::Unknown`] means nothing was proposed.
 pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Bytes>), ReplicaError> {
-    let (is_bulk, begun) = (bytes.len() >= BULK_BYTES_MIN, Instant::now());
+    let is_bulk = bytes.len() >= BULK_BYTES_MIN;
+    let started = Instant::now();
     let mut write = pin!(raft.client_write(Proposal(bytes)));
     let written = loop {
         match tokio::time::timeout(WRITE_WAIT, &mut write).await {
             // The link to the followers is slow, and a retry would only add another copy.
-            Err(_) if is_bulk && begun.elapsed() < BULK_WRITE_WAIT && has_quorum(raft) => {}
+            Err(_) if is_bulk && started.elapsed() < BULK_WRITE_WAIT && has_quorum(raft) => {}
             written => break written,
         }
     };
@@ -177,7 +178,9 @@ mod tests {
     fn put(bytes: usize) -> EntryBatch {
         let write = WriteOp::set(Key::first(), Value::new(vec![0; bytes]).unwrap());
         let command = Command::Transact(Transact::writes([write]));
-        let (stamp, caller, mut batch) = (Timestamp::new(1), Caller::LOCAL, EntryBatch::default());
+        let stamp = Timestamp::new(1);
+        let caller = Caller::LOCAL;
+        let mut batch = EntryBatch::default();
         batch.push(&Entry {
             layout: Default::default(),
             stamp,
@@ -196,9 +199,10 @@ mod tests {
         let mut queue = Queue::default();
         let small = std::iter::repeat_n(10, BATCH_OPERATIONS_MAX + 1);
         let sizes = small.chain([BATCH_BYTES_MAX - 200, 200, BATCH_BYTES_MAX + 1, 1]);
-        let begun = sizes.filter_map(|bytes| queue.add(&put(bytes), oneshot::channel().0)).count();
+        let started =
+            sizes.filter_map(|bytes| queue.add(&put(bytes), oneshot::channel().0)).count();
         let entries: Vec<_> = queue.waiting.iter().map(|batch| batch.entries.count()).collect();
-        assert_eq!((entries, begun), (vec![BATCH_OPERATIONS_MAX, 2, 1, 1, 1], 5));
+        assert_eq!((entries, started), (vec![BATCH_OPERATIONS_MAX, 2, 1, 1, 1], 5));
     }
 
     #[test]

@@ -51,7 +51,8 @@ impl NodeClock {
 
     /// Returns the timestamp for new entries, in milliseconds since the Unix epoch.
     pub fn now_ms(&self) -> u64 {
-        let (own, off) = (self.machine_ms(), CLOCK_SKEW_MAX.as_millis() as u64);
+        let own = self.machine_ms();
+        let off = CLOCK_SKEW_MAX.as_millis() as u64;
         match self.median_ms() {
             Some(median) if !is_injected(Bug::UnboundedStamp) => {
                 own.clamp(median.saturating_sub(off), median.saturating_add(off))
@@ -68,7 +69,8 @@ impl NodeClock {
             return;
         }
         clocks.sort_unstable();
-        let (low, high) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
+        let low = clocks[(clocks.len() - 1) / 2];
+        let high = clocks[clocks.len() / 2];
         // An even number of clocks can tie. The previous median breaks the tie. At startup, wait
         // for another clock, and then use the lower one: time may lag but must not run ahead.
         let is_tied = !self.is_known() && Duration::from_millis(high - low) > CLOCK_SKEW_MAX;
@@ -263,7 +265,8 @@ mod tests {
     #[test]
     fn clock_follows_a_client_only_up_to_the_maximum_skew() {
         let (_, node, right) = node(0);
-        let (shard, right) = (ShardClock::new(node), Timestamp::new(right));
+        let shard = ShardClock::new(node);
+        let right = Timestamp::new(right);
         let follow = |ms| shard.follow(right, right.after(ms), CLIENT_AHEAD_MAX);
         assert_eq!(follow(9_000), None);
         assert!(shard.now(right) >= right.after(9_000));
@@ -275,7 +278,8 @@ mod tests {
     #[test]
     fn tenant_waits_for_the_clock_instead_of_moving_it() {
         let (_, node, right) = node(0);
-        let (shard, right) = (ShardClock::new(node), Timestamp::new(right));
+        let shard = ShardClock::new(node);
+        let right = Timestamp::new(right);
         let wait = shard.follow(right, right.after(9_000), Duration::from_millis(100));
         assert!(wait.is_some_and(|wait| wait <= Duration::from_millis(8_900)), "{wait:?}");
         assert!(shard.now(right) < right.after(9_000));

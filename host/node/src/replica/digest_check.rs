@@ -173,7 +173,8 @@ async fn exchange_digests(
         let last = reach.get(others.min(reach.len()).checked_sub(1)?)?;
         Some(newest.min(*last))
     };
-    let (common, nearest) = (reached_by(many)?, reached_by(few)?);
+    let common = reached_by(many)?;
+    let nearest = reached_by(few)?;
     if common == newest {
         return Some(Comparison { common, nearest, peers });
     }
@@ -201,8 +202,8 @@ fn warning(
 impl PeerDigests {
     /// Returns the voter's digest at one of the requested entries.
     fn after(&self, entry: u64) -> Option<Digest> {
-        let place = self.asked.iter().position(|asked| *asked == entry)?;
-        self.digests.at.get(place).copied().flatten()
+        let position = self.asked.iter().position(|asked| *asked == entry)?;
+        self.digests.at.get(position).copied().flatten()
     }
 }
 

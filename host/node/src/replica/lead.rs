@@ -62,25 +62,28 @@ impl Replica {
     fn has_possible_successor(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (me, lately) = (*self.raft.node_id(), 3 * self.heartbeat());
-        let heard = |id: u64| metrics.heartbeat.as_ref().and_then(|all| *all.get(&id)?);
+        let me = *self.raft.node_id();
+        let lately = 3 * self.heartbeat();
+        let last_contact = |id: u64| metrics.heartbeat.as_ref().and_then(|all| *all.get(&id)?);
         let voters = metrics.membership_config.membership().voter_ids();
-        { voters }.any(|id| id != me && heard(id).is_none_or(|at| at.elapsed() <= lately))
+        { voters }.any(|id| id != me && last_contact(id).is_none_or(|at| at.elapsed() <= lately))
     }
 
     /// Returns the voters that could take over immediately because they are responsive and nearly
     /// caught up. Empty during a membership change. Call only on the leader.
     pub fn successors(&self) -> Vec<NodeId> {
-        let (heard, lags) = (self.heard_from(), self.member_lag());
+        let responsive = self.responsive_members();
+        let lags = self.member_lag();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (members, me) = (&metrics.membership_config, *self.raft.node_id());
+        let members = &metrics.membership_config;
+        let me = *self.raft.node_id();
         let is_settled = members.membership().get_joint_config().len() == 1
             && members.log_id().index() <= metrics.last_applied.index();
         let is_close =
             |id: &NodeId| lags.iter().any(|(of, lag)| of == id && *lag <= BALANCING_LAG_MAX);
         let others = members.membership().voter_ids().filter(|id| *id != me).map(NodeId::new);
-        others.filter(|id| is_settled && heard.contains(id) && is_close(id)).collect()
+        others.filter(|id| is_settled && responsive.contains(id) && is_close(id)).collect()
     }
 
     /// Returns true if `to` receives the current log within an election timeout, which is how long
@@ -97,7 +100,8 @@ impl Replica {
     /// Transfers leadership to voter `to`. Returns true if it takes over within `limit` plus the
     /// necessary round trips.
     pub async fn transfer_leadership(&self, to: NodeId, limit: Duration) -> bool {
-        let (me, to) = (*self.raft.node_id(), to.get());
+        let me = *self.raft.node_id();
+        let to = to.get();
         if self.raft.trigger().transfer_leader(to).await.is_err() {
             return false;
         }

@@ -41,7 +41,8 @@ impl LogBytes {
 impl Replica {
     /// Returns the size of this replica's log.
     pub fn log_bytes(&self) -> LogBytes {
-        let (snapshot, applied) = (self.snapshot_index(), self.reader.applied());
+        let snapshot = self.snapshot_index();
+        let applied = self.reader.applied();
         LogBytes {
             all: self.log.bytes_between(0, u64::MAX),
             since_snapshot: self.log.bytes_between(snapshot, applied),
@@ -74,10 +75,11 @@ impl Replica {
 
     /// Returns true if this replica leads a responsive member that has not reached its snapshot.
     pub fn has_follower_behind_snapshot(&self) -> bool {
-        let (heard, metrics) = (self.heard_from(), self.raft.metrics());
+        let in_contact = self.responsive_members();
+        let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let mut members = metrics.replication.iter().flatten();
-        members.any(|(id, has)| *has < metrics.snapshot && heard.contains(&NodeId::new(*id)))
+        members.any(|(id, has)| *has < metrics.snapshot && in_contact.contains(&NodeId::new(*id)))
     }
 
     fn snapshot_index(&self) -> u64 {

@@ -27,19 +27,19 @@ impl Replica {
 
     /// Records contact from the leader.
     pub fn record_leader_contact(&self) {
-        *self.heard.lock() = Some(Instant::now());
+        *self.last_contact.lock() = Some(Instant::now());
     }
 
     /// Returns true if this replica has heard from the leader within `limit`.
-    pub fn heard_within(&self, limit: Duration) -> bool {
-        let heard = *self.heard.lock();
-        heard.is_some_and(|heard| heard.elapsed() <= limit)
+    pub fn had_contact_within(&self, limit: Duration) -> bool {
+        let last_contact = *self.last_contact.lock();
+        last_contact.is_some_and(|last_contact| last_contact.elapsed() <= limit)
     }
 
     /// Handles the leader's report that this replica has lost entry `acknowledged`. The replica
     /// does not campaign until its log contains that entry again.
     pub async fn handle_log_reversion(&self, acknowledged: LogId) -> io::Result<()> {
-        if self.log.promised() < Some(acknowledged) && self.log.last() < Some(acknowledged) {
+        if self.log.acknowledged() < Some(acknowledged) && self.log.last() < Some(acknowledged) {
             tracing::error!(
                 "{}: the log is missing acknowledged entries up to {}, possibly because \
                  the data directory was restored; this replica will not lead until it has caught \
@@ -49,7 +49,7 @@ impl Replica {
             );
             self.raft.runtime_config().elect(false);
         }
-        self.log.promise(acknowledged).await
+        self.log.record_acknowledged(acknowledged).await
     }
 
     /// Returns each member's address and whether it is a voter.
@@ -89,7 +89,7 @@ impl Replica {
         let is_live = if leader.get() == *self.raft.node_id() {
             self.confirmed().is_some_and(|(_, ago)| ago <= lately)
         } else {
-            self.heard_within(lately)
+            self.had_contact_within(lately)
         };
         is_live.then_some(leader)
     }
@@ -123,13 +123,14 @@ impl Replica {
     }
 
     /// Returns the members that have responded recently. Call only on the leader.
-    pub fn heard_from(&self) -> BTreeSet<NodeId> {
+    pub fn responsive_members(&self) -> BTreeSet<NodeId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let lately = 3 * self.heartbeat();
-        let heard = metrics.heartbeat.iter().flatten();
-        let heard = heard.filter(|(_, at)| at.is_some_and(|at| at.elapsed() <= lately));
-        heard.map(|(id, _)| NodeId::new(*id)).collect()
+        let last_contact = metrics.heartbeat.iter().flatten();
+        let last_contact =
+            last_contact.filter(|(_, at)| at.is_some_and(|at| at.elapsed() <= lately));
+        last_contact.map(|(id, _)| NodeId::new(*id)).collect()
     }
 
     /// Returns true if a member is nearly caught up. Call only on the leader.

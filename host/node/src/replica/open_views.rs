@@ -153,7 +153,9 @@ impl OpenViews {
         view: PinnedView,
         gate: Option<(Gate, LogId)>,
     ) {
-        let (opened, used, view) = (Instant::now(), None, Arc::new(view));
+        let opened = Instant::now();
+        let used = None;
+        let view = Arc::new(view);
         let (gate, pinned_at) = gate.unzip();
         let mut inner = self.inner();
         if !inner.is_closed && !inner.over.contains_key(&id) {

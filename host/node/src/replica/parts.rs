@@ -38,7 +38,7 @@ pub struct Replica {
     /// Start time of the latest read that found this replica up to date.
     pub(super) fresh: Mutex<Option<Instant>>,
     /// When this replica last heard from the leader.
-    pub(super) heard: Mutex<Option<Instant>>,
+    pub(super) last_contact: Mutex<Option<Instant>>,
     /// The last time that this replica, as leader, heard from a quorum or proposed an entry.
     pub(super) served: Mutex<Option<Instant>>,
     /// Held while proposing the entry that ends a service gap (a period without a leader that has a
@@ -68,7 +68,7 @@ impl Replica {
         net: ShardNetwork,
         clock: ShardClock,
     ) -> Replica {
-        let (incoming, outgoing, fresh, heard, warning) = Default::default();
+        let (incoming, outgoing, fresh, last_contact, warning) = Default::default();
         let (served, resuming, rate, views, watchers) = Default::default();
         Replica {
             id,
@@ -81,7 +81,7 @@ impl Replica {
             outgoing,
             net,
             fresh,
-            heard,
+            last_contact,
             served,
             resuming,
             read_rounds: ReadRounds::default(),

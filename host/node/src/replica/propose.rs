@@ -51,7 +51,9 @@ impl Replica {
 
     /// Returns an entry for a command that a node has routed by `layout`.
     pub fn entry(&self, layout: LayoutId, command: Command) -> Entry {
-        let (stamp, seed, caller) = (self.now(), rand::random(), Caller::LOCAL);
+        let stamp = self.now();
+        let seed = rand::random();
+        let caller = Caller::LOCAL;
         Entry { stamp, seed, caller, tenant: None, claim: None, request: None, command, layout }
     }
 

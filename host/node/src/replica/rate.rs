@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn rate_covers_the_last_few_seconds() {
-        let (rate, start) = (Rate::default(), Instant::now());
+        let rate = Rate::default();
+        let start = Instant::now();
         let at = |second: u64| start + Duration::from_secs(second);
         assert_eq!(rate.per_second(at(0), 700), 0, "nothing is known yet");
         (0..=4).for_each(|second| rate.record(at(second), 700 + 100 * second));

@@ -24,16 +24,16 @@ use crate::replica::parts::Replica;
 impl Replica {
     /// Waits until the state is as fresh as `consistency` requires.
     pub async fn ready(&self, consistency: Consistency) -> Result<(), ReplicaError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let ready = async {
             match consistency {
                 Consistency::Linearizable => self.linearize().await?,
-                Consistency::Stale { max_age_ms } if self.is_fresh(begun, max_age_ms) => {
+                Consistency::Stale { max_age_ms } if self.is_fresh(started, max_age_ms) => {
                     return Ok(());
                 }
                 Consistency::Stale { .. } => Box::pin(self.catch_up()).await?,
             }
-            self.set_fresh(begun);
+            self.set_fresh(started);
             Ok(())
         };
         let ready = tokio::time::timeout(READ_WAIT, ready).await;
@@ -135,10 +135,12 @@ impl Replica {
     /// Returns true if a quorum confirms that it has elected no leader after the one that wrote
     /// `entry`, which must be this replica.
     async fn is_confirmed(&self, entry: LogId) -> bool {
-        let (me, metrics) = (*self.raft.node_id(), self.raft.server_metrics());
+        let me = *self.raft.node_id();
+        let metrics = self.raft.server_metrics();
         // This may be one membership change behind, but consecutive quorums intersect.
         let members = metrics.borrow_watched().membership_config.clone();
-        let (members, vote) = (members.membership(), Vote::new_committed(entry.leader_id.term, me));
+        let members = members.membership();
+        let vote = Vote::new_committed(entry.leader_id.term, me);
         let mut replies = FuturesUnordered::new();
         for id in members.voter_ids().filter(|id| *id != me) {
             let Some(node) = members.get_node(&id) else { continue };

@@ -26,12 +26,12 @@ pub struct ReadRounds<T> {
     /// The round that has not begun yet.
     next: Mutex<Arc<OnceCell<T>>>,
     /// Held by the latest round until the next one may begin.
-    turn: tokio::sync::Mutex<()>,
+    gate: tokio::sync::Mutex<()>,
 }
 
 impl<T> Default for ReadRounds<T> {
     fn default() -> Self {
-        Self { next: Mutex::default(), turn: tokio::sync::Mutex::default() }
+        Self { next: Mutex::default(), gate: tokio::sync::Mutex::default() }
     }
 }
 
@@ -45,7 +45,7 @@ impl<T: Clone> ReadRounds<T> {
     }
 
     async fn run<F: Future<Output = T>>(&self, ask: impl FnOnce() -> F) -> T {
-        let turn = self.turn.lock().await;
+        let gate = self.gate.lock().await;
         let close = || *self.next.lock() = Arc::default();
         let mut asking = Box::pin(ask());
         if is_injected(Bug::LateReadRound) {
@@ -57,7 +57,7 @@ impl<T: Clone> ReadRounds<T> {
         if let Ok(result) = timeout(PIPELINE_DELAY, &mut asking).await {
             return result;
         }
-        drop(turn);
+        drop(gate);
         asking.await
     }
 }
@@ -78,8 +78,8 @@ mod tests {
         let (end_first, first_ends) = oneshot::channel();
         let mut first = pin!(rounds.share(|| first_ends.map(Result::unwrap)));
         let mut given_up = Box::pin(rounds.share(pending));
-        let (mut second, mut third) =
-            (pin!(rounds.share(|| ready(2))), pin!(rounds.share(|| ready(3))));
+        let mut second = pin!(rounds.share(|| ready(2)));
+        let mut third = pin!(rounds.share(|| ready(3)));
         assert_eq!(((&mut first).now_or_never(), (&mut given_up).now_or_never()), (None, None));
         assert_eq!(((&mut second).now_or_never(), (&mut third).now_or_never()), (None, None));
         end_first.send(1).unwrap();
@@ -91,9 +91,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_round_delays_the_next_only_briefly() {
-        let (rounds, begun) = (ReadRounds::default(), tokio::time::Instant::now());
+        let rounds = ReadRounds::default();
+        let started = tokio::time::Instant::now();
         let ask = || tokio::time::sleep(16 * PIPELINE_DELAY);
         futures::future::join(rounds.share(ask), rounds.share(ask)).await;
-        assert_eq!(begun.elapsed(), 17 * PIPELINE_DELAY);
+        assert_eq!(started.elapsed(), 17 * PIPELINE_DELAY);
     }
 }

@@ -27,7 +27,8 @@ impl Replica {
     /// Returns true if a service gap must be closed before anything else is proposed; otherwise
     /// records that the shard is in service. Call only on a leader with a quorum.
     pub fn must_resume(&self) -> bool {
-        let (now, is_served) = (Instant::now(), self.has_quorum());
+        let now = Instant::now();
+        let is_served = self.has_quorum();
         let has_gap = self.gap().is_some();
         if is_served && !has_gap {
             self.mark_in_service(now);
@@ -57,7 +58,8 @@ impl Replica {
         leads.unwrap_or(Err(ReplicaError::NoQuorum))?;
         let has_all = tokio::time::timeout(wait, Box::pin(self.linearize())).await;
         // Read the clocks first, so that a pause of this process cannot shorten the gap.
-        let (ended, stamp) = (Instant::now(), self.now());
+        let ended = Instant::now();
+        let stamp = self.now();
         let Some(gap) = self.gap() else { return Ok(()) };
         if !matches!(has_all, Ok(Ok(()))) || self.is_due_soon() {
             self.append_resume(gap, stamp).await?;
@@ -107,10 +109,10 @@ impl Replica {
     fn gap(&self) -> Option<Duration> {
         let is_leader = || self.leader() == Some(NodeId::new(*self.raft.node_id()));
         let served = *self.served.lock();
-        let heard = *self.heard.lock();
-        let gap = served.max(heard).map_or(Duration::MAX, |last| last.elapsed());
+        let last_contact = *self.last_contact.lock();
+        let gap = served.max(last_contact).map_or(Duration::MAX, |last| last.elapsed());
         let normal = SERVICE_GAP_MIN.max(2 * self.heartbeat());
-        let is_new = heard > served;
+        let is_new = last_contact > served;
         // Even a leadership transfer can follow an outage, which then shows as a missed checkpoint.
         let is_long = gap > normal || (is_new && self.idle_time() > LEASE_CHECKPOINT + normal);
         let length = if is_new { Duration::MAX } else { gap };

@@ -16,7 +16,8 @@ use crate::replica::parts::Replica;
 impl Replica {
     /// Accepts a chunk from the leader, and installs the snapshot after the last one.
     pub async fn receive(&self, chunk: SnapshotChunk) -> Result<SnapshotProgress, String> {
-        let (progress, offset) = (&self.incoming.progress, chunk.offset);
+        let progress = &self.incoming.progress;
+        let offset = chunk.offset;
         if !progress.wait(|at| at.is_none_or(|(received, _)| received >= offset)).await {
             return Err("an earlier chunk of the snapshot has not been received".into());
         }
@@ -57,7 +58,8 @@ impl Replica {
         let snapshot = receiver.finish().await.map_err(|error| error.to_string())?;
         // Commit any part of the snapshot that this leader has already appended. If that is all of
         // it, openraft skips the snapshot and applies the log instead, as etcd's Raft does.
-        let (entries, leader_commit) = (Vec::new(), meta.last_log_id);
+        let entries = Vec::new();
+        let leader_commit = meta.last_log_id;
         let commit = AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit };
         // If the vote is outdated, the installation reports that too.
         let _ = self.raft.append_entries(commit).await.map_err(|error| error.to_string())?;
@@ -96,7 +98,9 @@ impl Replica {
         let Snapshot { meta, snapshot: file } = &snapshot;
         let data = self.reader.snapshot_chunk(file, offset, SNAPSHOT_CHUNK_BYTES);
         let data = data.map_err(|error| error.to_string())?;
-        let (meta, bytes, checksum) = (meta.clone(), file.bytes, file.checksum);
+        let meta = meta.clone();
+        let bytes = file.bytes;
+        let checksum = file.checksum;
         if offset + (data.len() as u64) < bytes {
             *slot = Some((Instant::now(), snapshot));
         }
@@ -132,11 +136,11 @@ mod tests {
         let append = |prev_log_id, entries, leader_commit| {
             replica.append(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
         };
-        append(None, vec![], None).await.unwrap();
+        append(None, vec![], None).await.unwrap().unwrap();
         let last = replica.raft.with_raft_state(|it| it.log_ids.last().copied()).await.unwrap();
         let id = |n: u64| LogId::new(vote.leader_id, last.next_index() + n);
         let entries = (0..3).map(|n| RaftEntry { log_id: id(n), payload: EntryPayload::Blank });
-        assert!(append(last, entries.collect(), None).await.unwrap().is_success());
+        assert!(append(last, entries.collect(), None).await.unwrap().is_ok());
 
         let own = meta.last_log_id.replace(id(2));
         let chunk = SnapshotChunk { vote, meta, bytes, checksum, offset: 0, data };

@@ -47,7 +47,7 @@ impl Replica {
             rate: self.rate.per_second(Instant::now(), self.reader.applied_entries()),
             receiving: self.incoming.progress.get(),
             profile: state.header.profile,
-            lost_up_to: self.log.promised().map(|log_id| LogIndex::new(log_id.index)),
+            lost_up_to: self.log.acknowledged().map(|log_id| LogIndex::new(log_id.index)),
             time_ahead_ms: self.clock.ahead_ms(state.header.clock),
         }
     }
@@ -56,8 +56,8 @@ impl Replica {
     pub fn member_lag(&self) -> Vec<(NodeId, u64)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (last, members) =
-            (metrics.last_log_index.unwrap_or(0), metrics.replication.iter().flatten());
+        let last = metrics.last_log_index.unwrap_or(0);
+        let members = metrics.replication.iter().flatten();
         members
             .map(|(id, has)| (NodeId::new(*id), last.saturating_sub(has.map_or(0, |it| it.index))))
             .collect()

@@ -30,10 +30,10 @@ async fn compare(node: &LocalNode) {
     let Some(replicas) = group_size(&map.placement, node.id()) else { return };
     let others = map.placement.nodes.iter().filter(|(id, _)| **id != node.id());
     let asked = others.map(|(_, other)| async move {
-        let begun = Instant::now();
+        let started = Instant::now();
         let clock = node.opener().net(ShardId::SYSTEM).peer(&other.address).clock().await?;
         // Assume that the response spent half of the round-trip time in transit.
-        Some((clock + begun.elapsed().as_millis() as u64 / 2, Instant::now()))
+        Some((clock + started.elapsed().as_millis() as u64 / 2, Instant::now()))
     });
     // Wait for every node or its timeout, because the first clocks to respond may be wrong.
     let now = |(clock, at): (u64, Instant)| clock + at.elapsed().as_millis() as u64;

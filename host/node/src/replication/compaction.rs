@@ -48,7 +48,8 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
         let works = |replica: &Arc<Replica>| replica.reader.failed().is_none();
         let replicas: Vec<Arc<Replica>> = node.replicas().filter(works).collect();
         let logs: Vec<LogBytes> = replicas.iter().map(|replica| replica.log_bytes()).collect();
-        let (all, bytes_max) = (logs.iter().map(|log| log.all), node.opener().log_bytes_max);
+        let all = logs.iter().map(|log| log.all);
+        let bytes_max = node.opener().log_bytes_max;
         let is_overrun = all.sum::<u64>() / LOG_OVERRUN_FACTOR
             > LogBytes::all_max(&logs, bytes_max)
             && !is_injected(Bug::PinLog);
@@ -142,7 +143,9 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn log(kept: u64, since_snapshot: u64, state: u64) -> LogBytes {
-        let (kept, since_snapshot, state) = (kept * MIB, since_snapshot * MIB, state * MIB);
+        let kept = kept * MIB;
+        let since_snapshot = since_snapshot * MIB;
+        let state = state * MIB;
         LogBytes { all: kept + since_snapshot, since_snapshot, kept, state }
     }
 

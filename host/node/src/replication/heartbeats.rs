@@ -4,7 +4,7 @@
 //! idle node. Instead, a single task triggers the heartbeats of all leaders. It also shuts down the
 //! Raft instance of a failed replica, so that another replica can lead.
 //!
-//! A replica does not campaign if it is missing entries that it acknowledged (`ShardLog::promised`)
+//! A replica does not campaign if it is missing entries that it acknowledged (`ShardLog::acknowledged`)
 //! or if its node is shutting down.
 //!
 //! Guarantees that all heartbeats to a node are sent together so that they share packets. A slow
@@ -28,7 +28,7 @@ pub async fn send_heartbeats(node: Weak<LocalNode>, every: Duration) {
         let Some(node) = node.upgrade() else { return };
         let heartbeats = node.replicas().map(|replica| {
             let leads = node.leads(replica.id);
-            let elects = !node.is_leaving() && replica.log.promised().is_none();
+            let elects = !node.is_leaving() && replica.log.acknowledged().is_none();
             timeout(every, async move { send_heartbeat(&replica, leads, elects).await })
         });
         // The next heartbeat makes up for one that could not be sent in time.

@@ -105,7 +105,8 @@ impl LocalNode {
 
     /// Returns the status of the replica of `shard`, if one exists or is expected.
     pub fn shard_status(&self, shard: ShardId) -> Option<ReplicaStatus> {
-        let waiting = |why| ReplicaStatus { shard, failed: Some(why), ..ReplicaStatus::default() };
+        let waiting =
+            |reason| ReplicaStatus { shard, failed: Some(reason), ..ReplicaStatus::default() };
         self.replica(shard).map(|it| it.status()).or_else(|| self.waiting(shard).map(waiting))
     }
 
@@ -120,9 +121,9 @@ impl LocalNode {
     }
 
     /// Records why the replica of `shard` is not running yet, for status reports.
-    pub fn set_waiting(&self, shard: ShardId, why: &str) {
-        tracing::warn!("{shard} is {why}");
-        *self.slots[&shard].waiting.lock() = Some(why.to_string());
+    pub fn set_waiting(&self, shard: ShardId, reason: &str) {
+        tracing::warn!("{shard} is {reason}");
+        *self.slots[&shard].waiting.lock() = Some(reason.to_string());
     }
 
     /// Returns the lock that is held while the replica of `shard` is opened or deleted.

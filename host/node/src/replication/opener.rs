@@ -60,14 +60,15 @@ impl ReplicaOpener {
 
     /// Returns the connections to a shard's other replicas.
     pub fn net(&self, shard: ShardId) -> ShardNetwork {
-        let (transport, cluster) = (self.transport.clone(), self.identity.cluster);
+        let transport = self.transport.clone();
+        let cluster = self.identity.cluster;
         ShardNetwork { transport, cluster, shard, timing: self.timing.clone() }
     }
 
     /// Deletes the log and state of a stopped replica, but keeps its Raft vote.
     pub async fn delete(&self, shard: ShardId) -> Result<(), NodeError> {
-        let forgotten = self.log.shard(shard).forget().await;
-        forgotten.boxed().context(RaftSnafu { what: "cannot delete the replica's log" })?;
+        let cleared = self.log.shard(shard).clear().await;
+        cleared.boxed().context(RaftSnafu { what: "cannot delete the replica's log" })?;
         let dir = self.dir(shard);
         let deleted = Runtime::spawn_blocking(move || aspen_store::remove_directory(&dir)).await;
         deleted.boxed().context(RaftSnafu { what: "panic while deleting the state" })??;
@@ -89,7 +90,8 @@ impl ReplicaOpener {
             purged: log.purged(),
             cache: self.cache.clone(),
         };
-        let (functions, throttle) = (self.functions.clone(), self.log.throttle());
+        let functions = self.functions.clone();
+        let throttle = self.log.throttle();
         let permit = self.open_permits.acquire().await.expect("the semaphore is never closed");
         // Opening the state may copy a whole snapshot.
         let opened =
@@ -110,7 +112,8 @@ impl ReplicaOpener {
             "{shard}: expected purged {deleted:?} <= snapshot {snapshot:?} <= applied {applied:?}"
         );
         reader.await_confirmations();
-        let (id, net) = (self.identity.node.get(), self.net(shard));
+        let id = self.identity.node.get();
+        let net = self.net(shard);
         let (network, metrics) = RaftNetwork::new(net.clone(), log.clone(), reader.clone());
         let log_floor = network.log_floor.clone();
         let made = openraft::Raft::new(id, self.raft.clone(), network, log, machine);
@@ -118,7 +121,7 @@ impl ReplicaOpener {
         let raft = made.await.boxed().context(RaftSnafu { what: "cannot start Raft" })?;
         log_events(shard, &raft);
         metrics.get_or_init(|| raft.metrics());
-        raft.runtime_config().elect(self.log.shard(shard).promised().is_none());
+        raft.runtime_config().elect(self.log.shard(shard).acknowledged().is_none());
         let log = self.log.shard(shard);
         let clock = ShardClock::new(self.clock.clone());
         Ok(Replica::new(shard, raft, reader, log, log_floor, net, clock))

@@ -29,15 +29,18 @@ const ROUND_TRIP_KEY: &str = "round-trip";
 /// Pings every peer periodically, and whenever the map changes, until the node is dropped. An
 /// unresponsive peer does not delay the others.
 pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
-    let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut busy = BTreeSet::new();
+    let mut running = FuturesUnordered::new();
     let mut responsive = BTreeMap::new();
     while let Some(node) = node.upgrade() {
-        let (mut changes, net) = (node.map_changes(), node.opener().net(ShardId::SYSTEM));
+        let mut changes = node.map_changes();
+        let net = node.opener().net(ShardId::SYSTEM);
         let peers = peers(&node);
         drop(node);
         net.timing.update(|known| known.peers.retain(|id, _| peers.contains_key(id)));
         for (id, address) in peers.into_iter().filter(|(id, _)| busy.insert(*id)) {
-            let (peer, previous) = (net.peer(&address), net.timing.round_trip_to(id));
+            let peer = net.peer(&address);
+            let previous = net.timing.round_trip_to(id);
             let previous = previous.unwrap_or_default();
             running.push(async move { (id, measure(previous, || peer.ping()).await) });
         }
@@ -77,10 +80,11 @@ async fn measure<F>(previous: Duration, mut ping: impl FnMut() -> F) -> Option<M
 where
     F: Future<Output = Option<Duration>>,
 {
-    let (mut measured, mut has_failed) = (vec![], false);
+    let mut measured = vec![];
+    let mut has_failed = false;
     for _ in 0..PINGS_MAX {
-        let begun = Instant::now();
-        match ping().await.map(|needed| Measurement { round_trip: begun.elapsed(), needed }) {
+        let started = Instant::now();
+        match ping().await.map(|needed| Measurement { round_trip: started.elapsed(), needed }) {
             Some(fast) if fast.round_trip <= with_margin(previous) => return Some(fast),
             Some(slow) => measured.push(slow),
             None if has_failed => return None,

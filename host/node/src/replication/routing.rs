@@ -46,8 +46,8 @@ async fn send_until(
     let is_bulk = matches!(request, LeaderRequest::Propose(_))
         && encoded_len(&request) >= BULK_BYTES_MIN
         && !is_injected(Bug::FixedPrepareDeadline);
-    for turn in 0.. {
-        let address = hint.take().or_else(|| next_address(node, shard, turn));
+    for attempt in 0.. {
+        let address = hint.take().or_else(|| next_address(node, shard, attempt));
         let is_own = |address: &String| {
             parse_address(address).is_some_and(|it| it.id == node.opener().identity.address.id)
         };
@@ -80,15 +80,15 @@ async fn send_until(
 /// Returns the address for this attempt. Alternates between the leader known to the local replica,
 /// which may be stale, and a replica from the placement map. Without a local replica, cycles
 /// through the replicas in the map.
-fn next_address(node: &LocalNode, shard: ShardId, turn: usize) -> Option<String> {
+fn next_address(node: &LocalNode, shard: ShardId, attempt: usize) -> Option<String> {
     let here = node.replica(shard);
     let leader = here.as_ref().and_then(|replica| replica.leader_address());
     match leader {
-        Some((_, address)) if turn.is_multiple_of(2) => Some(address),
+        Some((_, address)) if attempt.is_multiple_of(2) => Some(address),
         _ => {
             let replicas = node.map().replicas(shard);
-            let turn = turn / (1 + usize::from(here.is_some()));
-            Some(replicas.get(turn % replicas.len().max(1))?.1.clone())
+            let attempt = attempt / (1 + usize::from(here.is_some()));
+            Some(replicas.get(attempt % replicas.len().max(1))?.1.clone())
         }
     }
 }

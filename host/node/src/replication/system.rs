@@ -55,8 +55,8 @@ pub fn stored<T: Default + DeserializeOwned>(
 
 /// Returns the local system group replica once it has applied every acknowledged change.
 pub async fn caught_up(node: &LocalNode) -> Result<Arc<Replica>, ErrorReply> {
-    let system = node.replica(ShardId::SYSTEM).ok_or_else(silent)?;
-    system.ready(Consistency::Stale { max_age_ms: 0 }).await.map_err(|_| silent())?;
+    let system = node.replica(ShardId::SYSTEM).ok_or_else(unresponsive)?;
+    system.ready(Consistency::Stale { max_age_ms: 0 }).await.map_err(|_| unresponsive())?;
     Ok(system)
 }
 
@@ -66,11 +66,11 @@ pub async fn latest<T: Default + DeserializeOwned>(
     name: &str,
 ) -> Result<SystemValue<T>, ErrorReply> {
     caught_up(node).await?;
-    stored(node, name).ok().flatten().ok_or_else(silent)
+    stored(node, name).ok().flatten().ok_or_else(unresponsive)
 }
 
 /// Returns the error for an unavailable system group.
-pub fn silent() -> ErrorReply {
+pub fn unresponsive() -> ErrorReply {
     ErrorReply::Unavailable { reason: "the system group is not responding".into() }
 }
 
@@ -126,13 +126,15 @@ pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
     change: impl Fn(&mut T, &mut Vec<WriteOp>, &mut Vec<Read>) -> Result<bool, ErrorReply>,
 ) -> Result<SystemValue<T>, ErrorReply> {
     let until = Instant::now() + MAP_WAIT;
-    let (mut newest, mut has_proposed) = (0, false);
+    let mut newest = 0;
+    let mut has_proposed = false;
     // A proposal may have committed even if its reply was lost or reported a conflict.
     let failed =
         |error, has_proposed| if has_proposed { ErrorReply::OutcomeUnknown } else { error };
     loop {
         if let Some(SystemValue { epoch, value }) = stored_since::<T>(node, name, newest).await {
-            let (mut next, mut writes) = (value.clone(), vec![]);
+            let mut next = value.clone();
+            let mut writes = vec![];
             let mut reads = vec![unchanged(name, epoch)];
             let is_changed = change(&mut next, &mut writes, &mut reads);
             if !is_changed.map_err(|error| failed(error, has_proposed))? {
@@ -157,7 +159,7 @@ pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
             }
         }
         if Instant::now() >= until || node.is_stopping() {
-            return Err(failed(silent(), has_proposed));
+            return Err(failed(unresponsive(), has_proposed));
         }
     }
 }
@@ -168,7 +170,7 @@ pub fn read<T: Default + DeserializeOwned>(
     name: &str,
     reads: &mut Vec<Read>,
 ) -> Result<T, ErrorReply> {
-    let found = stored::<T>(node, name).ok().flatten().ok_or_else(silent)?;
+    let found = stored::<T>(node, name).ok().flatten().ok_or_else(unresponsive)?;
     reads.push(unchanged(name, found.epoch));
     Ok(found.value)
 }

@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn shard_is_busy_until_its_job_finishes() {
-        let (slow, fast) = (ShardId::new(0), ShardId::new(1));
+        let slow = ShardId::new(0);
+        let fast = ShardId::new(1);
         let mut jobs = ShardJobs::default();
         assert!(jobs.is_empty() && block_on(jobs.next()).is_none());
         let (sender, receiver) = tokio::sync::oneshot::channel();

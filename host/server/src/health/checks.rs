@@ -84,11 +84,11 @@ fn by_node<T: Ord>(
 /// Reports groups without a leader. A group is skipped if its only missing voters are failed
 /// replicas, which are reported separately.
 fn quorum(diagnosis: &Diagnosis<'_>) -> Vec<String> {
-    let (silent, mut leaderless) =
-        (diagnosis.silent(), BTreeMap::<Vec<NodeId>, Vec<ShardId>>::new());
+    let (unresponsive, mut leaderless) =
+        (diagnosis.unresponsive(), BTreeMap::<Vec<NodeId>, Vec<ShardId>>::new());
     for shard in diagnosis.without_leader() {
         let mut missing = diagnosis.missing(shard);
-        missing.retain(|node| silent.contains(node));
+        missing.retain(|node| unresponsive.contains(node));
         if diagnosis.has_quorum(shard) {
             leaderless.entry(vec![]).or_default().push(shard);
         } else if !missing.is_empty() {
@@ -144,7 +144,7 @@ fn node_down(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         };
         format!("{node} ({at}) is unreachable: restart it, {or_else}")
     };
-    diagnosis.silent().into_iter().map(line).collect()
+    diagnosis.unresponsive().into_iter().map(line).collect()
 }
 
 fn relay(diagnosis: &Diagnosis<'_>) -> Vec<String> {
@@ -279,7 +279,10 @@ mod tests {
     fn info(nodes: u64, shards: u16) -> ClusterInfo {
         let node = |id| (NodeId::new(id), format!("{}@127.0.0.1:400{id}", "ab".repeat(32)));
         let placement = Placement::initial((1..=nodes).map(node), shards, 3).unwrap();
-        let (cluster, node, epoch, leaders) = (7, NodeId::new(1), 1, vec![]);
+        let cluster = 7;
+        let node = NodeId::new(1);
+        let epoch = 1;
+        let leaders = vec![];
         ClusterInfo { cluster, shards, node, epoch, placement, leaders }
     }
 
@@ -350,7 +353,8 @@ mod tests {
         change: impl FnOnce(&mut [NodeStatus]),
         mut extend: impl FnMut(&mut Diagnosis<'_>),
     ) -> String {
-        let (info, mut nodes) = (info(3, 1), [1, 2, 3].map(|id| node(id, 1, Some(1), None)));
+        let info = info(3, 1);
+        let mut nodes = [1, 2, 3].map(|id| node(id, 1, Some(1), None));
         change(&mut nodes);
         let mut diagnosis = Diagnosis::new(&info, nodes.iter().collect());
         extend(&mut diagnosis);

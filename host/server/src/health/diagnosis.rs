@@ -27,7 +27,8 @@ impl<'a> Diagnosis<'a> {
 
     /// Returns the summary line for a healthy cluster.
     pub fn healthy_summary(&self) -> String {
-        let (nodes, shards) = (self.nodes.len(), self.info.shards);
+        let nodes = self.nodes.len();
+        let shards = self.info.shards;
         let is_fragile = nodes > 1 && self.info.placement.shards.iter().any(|it| it.now.len() < 3);
         let caveat = if is_fragile {
             "; shards with fewer than 3 replicas cannot tolerate a node failure"
@@ -40,7 +41,8 @@ impl<'a> Diagnosis<'a> {
     /// Returns every replica with its node, including the system group's.
     pub fn replicas(&self) -> impl Iterator<Item = (NodeId, &'a ReplicaStatus)> {
         let of = |node: &&'a NodeStatus| {
-            let (id, node) = (node.node, *node);
+            let id = node.node;
+            let node = *node;
             node.shards.iter().chain(node.system.as_deref()).map(move |replica| (id, replica))
         };
         self.nodes.iter().flat_map(of)
@@ -77,13 +79,13 @@ impl<'a> Diagnosis<'a> {
     /// fewer.
     pub fn needs_system_voters(&self) -> bool {
         let nodes = self.info.placement.nodes.values().filter(|node| !node.leaves).count();
-        nodes >= 3 && self.silent().is_empty() && self.voters(ShardId::SYSTEM).len() < 3
+        nodes >= 3 && self.unresponsive().is_empty() && self.voters(ShardId::SYSTEM).len() < 3
     }
 
     /// Returns the nodes of the placement map that have not answered.
-    pub fn silent(&self) -> Vec<NodeId> {
-        let answers = |id: &NodeId| self.nodes.iter().any(|node| node.node == *id);
-        self.info.placement.nodes.keys().filter(|id| !answers(id)).copied().collect()
+    pub fn unresponsive(&self) -> Vec<NodeId> {
+        let responses = |id: &NodeId| self.nodes.iter().any(|node| node.node == *id);
+        self.info.placement.nodes.keys().filter(|id| !responses(id)).copied().collect()
     }
 
     /// Returns the running members whose applied index trails their leader's, with the lag of each.

@@ -27,7 +27,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Observation {
     pub info: ClusterInfo,
     /// Each node's latest response.
-    pub answers: Vec<(PeerAddr, Result<NodeStatus, Error>)>,
+    pub responses: Vec<(PeerAddr, Result<NodeStatus, Error>)>,
     stalled: Vec<(NodeId, ShardId)>,
     consumers: Vec<(String, ConsumerProgress)>,
     now: Timestamp,
@@ -56,15 +56,16 @@ impl Observation {
 
     /// Collects everything but the consumers.
     async fn settled(client: &Client) -> Result<Observation, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut lagging: Option<BTreeMap<(NodeId, ShardId), Position>> = None;
         loop {
-            let (info, answers) = (client.admin().cluster().await?, client.admin().status().await);
-            let nodes = answers.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
+            let info = client.admin().cluster().await?;
+            let responses = client.admin().status().await;
+            let nodes = responses.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
             let diagnosis = Diagnosis::new(&info, nodes);
             let election_ms = diagnosis.nodes.iter().map(|node| node.timing.election_ms).max();
             let election = Duration::from_millis(election_ms.unwrap_or(0));
-            let until = begun + SETTLE_WAIT.max(election * 3 / 2);
+            let until = started + SETTLE_WAIT.max(election * 3 / 2);
             let found = diagnosis.lagging().map(|(node, it, _)| ((node, it.shard), position(it)));
             let mut found: BTreeMap<_, _> = found.collect();
             // One sample can take seconds if a node is unresponsive, so allow a second sample even
@@ -78,7 +79,7 @@ impl Observation {
                 let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
                 let now = Timestamp::new(since.as_millis() as u64);
                 let stalled = found.into_keys().collect();
-                return Ok(Observation { info, answers, stalled, consumers: vec![], now });
+                return Ok(Observation { info, responses, stalled, consumers: vec![], now });
             }
             lagging = Some(found);
             sleep(SAMPLE_INTERVAL).await;
@@ -87,7 +88,7 @@ impl Observation {
 
     /// Returns the input to the health checks.
     pub fn diagnosis(&self) -> Diagnosis<'_> {
-        let nodes = self.answers.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
+        let nodes = self.responses.iter().filter_map(|(_, it)| it.as_ref().ok()).collect();
         let Observation { info, stalled, consumers, now, .. } = self;
         Diagnosis { info, nodes, stalled, consumers, now: *now }
     }
@@ -103,7 +104,8 @@ pub async fn prefetch<A: Future, B: Future>(
     first: A,
     next: B,
 ) -> (A::Output, impl Future<Output = B::Output>) {
-    let (mut first, mut next) = (Box::pin(first), Box::pin(next));
+    let mut first = Box::pin(first);
+    let mut next = Box::pin(next);
     let (output, ready) = tokio::select! {
         biased;
         output = &mut first => (output, None),

@@ -16,7 +16,8 @@ impl<'a> Diagnosis<'a> {
         let placement = &self.info.placement;
         let stopped = |lost: &[NodeId]| {
             let is_stopped = |group: &ShardId| {
-                let (voters, missing) = (self.voters(*group), self.missing(*group));
+                let voters = self.voters(*group);
+                let missing = self.missing(*group);
                 let left = voters.iter().filter(|id| !lost.contains(id) && !missing.contains(id));
                 2 * left.count() <= voters.len()
             };

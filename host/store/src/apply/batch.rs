@@ -40,7 +40,8 @@ impl ApplyWorker {
     fn stopped(&self, log_id: Option<LogId>, fault: &HostError) -> io::Error {
         let shard = self.shared.owner.shard;
         let path = self.shared.live.lock().file.path.clone();
-        let (at, path) = (log_id.map_or(0, |log_id| log_id.index), path.display());
+        let at = log_id.map_or(0, |log_id| log_id.index);
+        let path = path.display();
         io::Error::other(format!("{shard} entry {at}, state {path}: {}", chain(fault)))
     }
 
@@ -51,7 +52,8 @@ impl ApplyWorker {
     ) -> Result<(), (Option<LogId>, HostError)> {
         self.state.begin();
         let mut replies = vec![];
-        let (mut last, mut count) = (None, 0);
+        let mut last = None;
+        let mut count = 0;
         while count < APPLY_BATCH_ENTRIES_MAX
             && let Some((entry, responder)) = entries.next()
         {
@@ -87,11 +89,13 @@ impl ApplyWorker {
         is_awaited: bool,
     ) -> Result<(EncodedOutcomes, Option<LogIndex>), HostError> {
         let index = LogIndex::new(entry.log_id.index);
-        let (shard, calls) = (self.shared.owner.shard, &self.shared.calls);
+        let shard = self.shared.owner.shard;
+        let calls = &self.shared.calls;
         let count = weight(&entry);
         self.state.reserve(count);
         let awaited = if is_awaited { count } else { 0 };
-        let (mut outcomes, mut verify) = (Vec::with_capacity(awaited), None);
+        let mut outcomes = Vec::with_capacity(awaited);
+        let mut verify = None;
         // Reserve enough space for the encoded outcomes of plain writes.
         let mut buffer = BytesMut::with_capacity(24 * awaited);
         let each =
@@ -127,7 +131,7 @@ fn record_call(
     match (called.as_mut().and_then(|called| called.timer.take()), &entry.command) {
         (Some(timer), _) => calls.applied(took, at(timer.1), &timer.0, called),
         (None, Command::Call(call)) => calls.applied(took, at(entry.caller), call, called),
-        (None, Command::Decide(Decide { answer: CommitReply::Function(ran), .. })) => {
+        (None, Command::Decide(Decide { response: CommitReply::Function(ran), .. })) => {
             let took = Duration::from_micros(ran.micros);
             calls.record(took, at(entry.caller), (&ran.named, &ran.function), called);
         }

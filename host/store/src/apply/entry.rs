@@ -40,10 +40,10 @@ pub fn apply_entry(
             let mut prefetched = 0_usize;
             while let Some(entry) = entries.read().map_err(malformed)? {
                 let is_call = matches!(entry.command, Command::Call(_) | Command::FireTimer(_));
-                let begun = is_call.then(Instant::now);
+                let started = is_call.then(Instant::now);
                 let applied = aspen_core::apply::apply(state, functions, shard, entry)?;
                 state.count_outcome(applied.outcome.len());
-                each(state, entry, applied, begun.map_or(Duration::ZERO, |it| it.elapsed()));
+                each(state, entry, applied, started.map_or(Duration::ZERO, |it| it.elapsed()));
                 prefetched = prefetched.saturating_sub(1);
                 if prefetched == 0 {
                     let keys = entries.next_put_keys();

@@ -43,14 +43,14 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let shared = handle.shared.clone();
         let boost = self.is_awaited.then(|| shared.throttle.boost());
         let copying = shared.copying.lock().await;
-        let begun = shared.snapshot_due.begun();
+        let started = shared.snapshot_due.started();
         let applied_before = shared.live.lock().status.applied;
         handle.request(|done| ApplyRequest::Flush { done }).await??;
         let copy = |shared: &Shared| {
-            let (path, begun) = (shared.live.lock().file.path.clone(), Instant::now());
+            let (path, started) = (shared.live.lock().file.path.clone(), Instant::now());
             let built = shared.snapshots.build(&path, &shared.throttle)?;
             state::sync(&path, &shared.throttle)?;
-            shared.snapshot_times.lock().count(begun.elapsed().as_micros() as u64);
+            shared.snapshot_times.lock().count(started.elapsed().as_micros() as u64);
             Ok(built)
         };
         let built = on_disk(&shared, copy).await?;
@@ -68,7 +68,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let adopt = move |shared: &Shared| {
             let current = shared.snapshots.adopt(built)?;
             shared.live.lock().status.snapshot = current.meta.last_log_id;
-            shared.snapshot_due.made(begun);
+            shared.snapshot_due.made(started);
             Ok(current)
         };
         on_disk(&shared, adopt).await

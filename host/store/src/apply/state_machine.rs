@@ -150,7 +150,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         while let Some(first) = entries.try_next().await? {
-            let (mut bytes, mut count) = (cost(&first.0), weight(&first.0));
+            let mut bytes = cost(&first.0);
+            let mut count = weight(&first.0);
             let mut ready = vec![first];
             while count < APPLY_REQUEST_ENTRIES_MAX
                 && bytes < APPLY_REQUEST_BYTES_MAX

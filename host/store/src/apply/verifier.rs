@@ -39,13 +39,14 @@ impl Verifier {
     /// Pins the state between batches and starts hashing it. A failure is reported as the result of
     /// the verification.
     pub fn hash(&mut self, shared: &Arc<Shared>, state: &BufferedState, index: LogIndex) {
-        let begun = shared.begin_dedicated_read().map_err(|fault| chain(&fault));
-        let begun = begun.and_then(|transaction| {
-            let (resident, header) = (state.resident().clone(), state.header());
+        let started = shared.begin_dedicated_read().map_err(|fault| chain(&fault));
+        let started = started.and_then(|transaction| {
+            let resident = state.resident().clone();
+            let header = state.header();
             shared.verifications.give(index, VerificationTask { transaction, resident, header });
             self.wake(shared).map_err(|error| format!("cannot start a worker: {error}"))
         });
-        if let Err(reason) = begun {
+        if let Err(reason) = started {
             shared.verifications.set(index, Verification::Failed { reason });
         }
     }
@@ -94,7 +95,8 @@ fn verify(
     index: LogIndex,
 ) -> Result<Option<Verification>, HostError> {
     let VerificationTask { transaction, resident, header } = &task;
-    let (requests, of) = (&shared.verifications, header.keys);
+    let requests = &shared.verifications;
+    let of = header.keys;
     let continues = |keys| requests.set(index, Verification::Running { keys, of });
     let is_wanted = || requests.find(index).is_some();
     let view = transaction.view();

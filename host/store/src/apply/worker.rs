@@ -56,8 +56,8 @@ impl ApplyWorker {
     pub async fn run(mut self) {
         loop {
             let event = {
-                let (flushed, request) =
-                    (pin!(self.flusher.finished()), pin!(self.requests.recv()));
+                let flushed = pin!(self.flusher.finished());
+                let request = pin!(self.requests.recv());
                 match select(flushed, request).await {
                     Either::Left((flushed, _)) => Either::Left(flushed),
                     Either::Right((request, _)) => Either::Right(request),
@@ -136,7 +136,7 @@ impl ApplyWorker {
         let current = live.lock().file.clone();
         let mut state = recovery::install(&snapshot, owner, &current)?;
         snapshots.adopt(snapshot)?;
-        snapshot_due.made(snapshot_due.begun());
+        snapshot_due.made(snapshot_due.started());
         state.pins = snapshots.pins();
         let next = LiveState::new(&state, snapshots.last(), &live.lock().cache);
         self.state = BufferedState::new(&mut state, live.clone())?;
@@ -199,7 +199,7 @@ impl ApplyWorker {
                 self.flush_waiters.append(&mut self.next_flush_waiters);
                 return self.flusher.flush(self.state.flush());
             }
-            answer(&mut self.next_flush_waiters, &failed.map_or(Ok(()), Err));
+            respond(&mut self.next_flush_waiters, &failed.map_or(Ok(()), Err));
         }
         self.vacuum_if_requested();
         self.spill_if_due();
@@ -228,7 +228,7 @@ impl ApplyWorker {
             self.flush_waiters.push(done);
         } else {
             self.copying = None;
-            answer(&mut vec![done], &Ok(()));
+            respond(&mut vec![done], &Ok(()));
         }
     }
 
@@ -285,12 +285,12 @@ impl ApplyWorker {
         if let Err(error) = &result {
             self.shared.fail(error);
         }
-        answer(&mut self.flush_waiters, &result);
+        respond(&mut self.flush_waiters, &result);
     }
 }
 
 /// Sends the result to all waiters.
-fn answer(waiters: &mut Vec<CompletionSender>, result: &io::Result<()>) {
+fn respond(waiters: &mut Vec<CompletionSender>, result: &io::Result<()>) {
     for done in waiters.drain(..) {
         let result = result.as_ref().copied().map_err(|error| io::Error::other(error.to_string()));
         // The requester may have shut down in the meantime.

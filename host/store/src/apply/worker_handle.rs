@@ -39,12 +39,12 @@ impl WorkerHandle {
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> ApplyRequest,
     ) -> io::Result<T> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         let sent = self.requests.send(request(done)).await;
         if sent.is_ok()
-            && let Ok(answer) = answer.await
+            && let Ok(response) = response.await
         {
-            return Ok(answer);
+            return Ok(response);
         }
         let failed = || "the apply worker panicked".to_string();
         let failed = self.shared.live.lock().status.failed.get_or_insert_with(failed).clone();

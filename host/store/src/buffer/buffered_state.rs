@@ -203,7 +203,8 @@ impl BufferedState {
         // memtable without copying it.
         self.below = Memtables::default();
         self.close_changes();
-        let (batch, changes) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.changes));
+        let batch = std::mem::take(&mut self.batch);
+        let changes = std::mem::take(&mut self.changes);
         let digests = self.digests.drain(..);
         self.bytes.replaced +=
             self.live.lock().commit(batch, changes, digests, self.progress, &self.resident);

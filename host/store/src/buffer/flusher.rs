@@ -49,7 +49,7 @@ pub struct Flusher {
     running: Option<RunningTask>,
     throttle: IoThrottle,
     /// Start time of the latest task.
-    begun: Instant,
+    started: Instant,
     // Drop order matters: dropping the senders stops the worker, which is then joined.
     tasks: mpsc::Sender<FileTask>,
     worker: Option<Worker>,
@@ -81,8 +81,9 @@ impl Flusher {
     ) -> (Self, mpsc::Receiver<FileTask>) {
         // The queue holds at most one task, preceded by the freeing of the previous flush.
         let (tasks, receiver) = mpsc::channel(2);
-        let (file, begun) = (Some(file), Instant::now());
-        (Self { file, running: None, throttle, begun, tasks, worker: None }, receiver)
+        let file = Some(file);
+        let started = Instant::now();
+        (Self { file, running: None, throttle, started, tasks, worker: None }, receiver)
     }
 
     /// Returns true if a flush or other file task is running.
@@ -96,7 +97,7 @@ impl Flusher {
 
     /// Returns the time since the latest task started.
     pub fn elapsed(&self) -> Duration {
-        self.begun.elapsed()
+        self.started.elapsed()
     }
 
     /// Starts a flush. The flusher must be idle.
@@ -141,7 +142,7 @@ impl Flusher {
         W: FnOnce(&mut SqliteState, &IoThrottle) -> Result<FileResult, StoreError> + Send + 'static,
     {
         let (sender, done) = oneshot::channel();
-        self.begun = Instant::now();
+        self.started = Instant::now();
         self.running = Some(RunningTask { is_spill: false, boost: None, interrupt, done });
         let Some(mut file) = self.file.take() else { return };
         let throttle = self.throttle.clone();

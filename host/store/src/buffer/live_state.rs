@@ -67,10 +67,14 @@ impl LiveState {
         let status = Status { header, applied, snapshot, next_due, change_log, failed: None };
         let start = |applied: LogId| DigestRing::starting(applied.index, header.digest);
         let digests = applied.map(start).unwrap_or_default();
-        let (changes, memtables, immutable) =
-            (ChangeTail::new(header.clock), Memtables::default(), 0);
-        let (file, bytes) = (state.file.clone(), state.bytes());
-        let (flushed, cache, spilled) = (applied, cache.for_new_state(), Arc::default());
+        let changes = ChangeTail::new(header.clock);
+        let memtables = Memtables::default();
+        let immutable = 0;
+        let file = state.file.clone();
+        let bytes = state.bytes();
+        let flushed = applied;
+        let cache = cache.for_new_state();
+        let spilled = Arc::default();
         Self {
             file,
             status,

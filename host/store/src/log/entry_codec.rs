@@ -75,7 +75,8 @@ pub fn encode_entry(entry: &RaftEntry, out: &mut Vec<u8>) {
 /// Decodes the output of [`encode_entry`], rejecting trailing bytes.
 pub fn decode_entry(bytes: &Bytes) -> Result<RaftEntry, EntryError> {
     ensure!(bytes.len() >= HEAD_BYTES, LengthSnafu { bytes: bytes.len() });
-    let (format, kind) = (bytes[0], bytes[1]);
+    let format = bytes[0];
+    let kind = bytes[1];
     ensure!(format == FORMAT && kind <= MEMBERS, FormatSnafu { format, kind });
     let number = |at: usize| (&bytes[at..]).get_u64_le();
     let leader_id = LeaderId { term: number(2), node_id: number(10) };

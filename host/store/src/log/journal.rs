@@ -56,7 +56,9 @@ pub struct Journal {
 impl JournalMarker {
     fn checksum(self, bytes: &[u8]) -> u64 {
         // The remaining three seeds are the constants that `seahash::hash` uses.
-        let (b, c, d) = (0xb480_a793_d8e6_c86c, 0x6fe2_e5aa_f078_ebc9, 0x14f9_94a4_c525_9381);
+        let b = 0xb480_a793_d8e6_c86c;
+        let c = 0x6fe2_e5aa_f078_ebc9;
+        let d = 0x14f9_94a4_c525_9381;
         seahash::hash_seeded(bytes, self.salt, b, c, d)
     }
 
@@ -64,7 +66,8 @@ impl JournalMarker {
     /// complete and matches this salt.
     fn record(self, bytes: &Bytes) -> Option<(u64, Bytes)> {
         let mut rest = bytes.clone();
-        let (checksum, generation) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+        let checksum = rest.try_get_u64_le().ok()?;
+        let generation = rest.try_get_u64_le().ok()?;
         let length = rest.try_get_u32_le().ok()? as usize;
         let summed = bytes.get(CHECKSUM_BYTES..HEAD_BYTES.checked_add(length)?)?;
         (self.checksum(summed) == checksum).then(|| (generation, rest.slice(..length)))
@@ -145,7 +148,9 @@ pub fn read(file: &JournalFile, mark: JournalMarker) -> io::Result<Vec<(ShardId,
     }
     let mut bytes = vec![0; JOURNAL_BYTES];
     file.read(0, &mut bytes)?;
-    let (bytes, mut entries, mut end) = (Bytes::from(bytes), vec![], 0);
+    let bytes = Bytes::from(bytes);
+    let mut entries = vec![];
+    let mut end = 0;
     for at in (0..JOURNAL_BYTES).step_by(JOURNAL_BLOCK_BYTES) {
         let Some((generation, record)) = mark.record(&bytes.slice(at..)) else { continue };
         if generation > mark.generation {

@@ -45,14 +45,16 @@ pub fn load(
     let (active, header) = match last {
         Some((active, header)) if !header.is_sealed => (active, header),
         None if !names.iter().any(|name| name == JOURNAL) => {
-            let (number, journal) = (1, None);
+            let number = 1;
+            let journal = None;
             let new =
                 SegmentHeader { identity, number, end: 0, bytes: 0, journal, is_sealed: false };
             (create_segment(directory, new, &Manifests::new())?, new)
         }
         _ => return Err(missing("the latest segment")),
     };
-    let (manifests, mut sealed) = (active.view(read_manifests)?, BTreeMap::new());
+    let manifests = active.view(read_manifests)?;
+    let mut sealed = BTreeMap::new();
     let used = manifests.values().flat_map(|it| &it.extents).map(|extent| extent.segment);
     for number in used.filter(|it| *it != header.number).collect::<BTreeSet<u64>>() {
         if !numbers.remove(&number) {
@@ -98,8 +100,10 @@ fn open(
     number: u64,
     is_last: bool,
 ) -> Result<(Arc<Segment>, SegmentHeader), StoreError> {
-    let (name, mut builder) = (segment_name(number), builder());
-    let (path, mut segment) = (directory.path().join(&name), Segment::new(directory, number, None));
+    let name = segment_name(number);
+    let mut builder = builder();
+    let path = directory.path().join(&name);
+    let mut segment = Segment::new(directory, number, None);
     builder.set_check_integrity_on_open(true);
     let is_sealed = match (!is_last).then(|| directory.view(&name, &builder).map(drop)) {
         Some(Ok(())) => segment.header()?.is_sealed,
@@ -136,9 +140,11 @@ fn read_manifests(view: &ReadTransaction) -> Result<Manifests, redb::Error> {
 
 /// Initializes a shard's bounds and entry sizes, and checks for gaps.
 fn load_tail(tail: &ShardTail, manifest: &ShardManifest) -> Result<(), StoreError> {
-    let (shard, mut memory) = (tail.shard.get(), tail.memory.lock());
+    let shard = tail.shard.get();
+    let mut memory = tail.memory.lock();
     let extents = std::mem::take(&mut memory.extents);
-    let (mut sizes, mut last) = (LogSizes::default(), None);
+    let mut sizes = LogSizes::default();
+    let mut last = None;
     let mut next = extents.first().map_or(0, |(indexes, _)| indexes.start);
     for (indexes, segment) in &extents {
         segment.view(|view| {
@@ -153,7 +159,7 @@ fn load_tail(tail: &ShardTail, manifest: &ShardManifest) -> Result<(), StoreErro
     if let Some((_, segment)) = extents.last() {
         segment.read(tail.shard, next - 1..next, |entry| last.replace(entry.log_id).is_none())?;
     }
-    (memory.vote, memory.promised) = (manifest.vote, manifest.promised);
+    (memory.vote, memory.acknowledged) = (manifest.vote, manifest.acknowledged);
     (memory.committed, memory.purged) = (manifest.committed, manifest.purged);
     (memory.last, memory.sizes, memory.extents) = (last, sizes, extents);
     Ok(())

@@ -25,7 +25,7 @@ pub type Manifests = BTreeMap<ShardId, ShardManifest>;
 #[derive(Default, Serialize, Deserialize)]
 pub struct ShardManifest {
     pub vote: Option<Vote>,
-    pub promised: Option<LogId>,
+    pub acknowledged: Option<LogId>,
     pub committed: Option<LogId>,
     pub purged: Option<LogId>,
     pub extents: Vec<Extent>,

@@ -59,7 +59,8 @@ impl Log {
         let (segments, journal) = contain(load).unwrap_or_else(|| {
             Err("redb panicked while reading it".into()).context(LogCorruptSnafu { path: &path })
         })?;
-        let (failure, throttle) = (Failure::default(), IoThrottle::new());
+        let failure = Failure::default();
+        let throttle = IoThrottle::new();
         let (sender, requests) = mpsc::channel(LOG_REQUESTS_MAX);
         let starting = FileSnafu { what: "starting the writer for", path: &path };
         let clean = clean(directory, tasks, failure.clone());

@@ -78,7 +78,8 @@ impl ShardLog {
             // Read the cache and the extents under one lock. Otherwise the writer could evict an
             // entry between the two reads, and the entry would be found in neither.
             let memory = self.tail.memory.lock();
-            let (range, truncations) = (memory.clip(range.clone()), memory.truncations);
+            let range = memory.clip(range.clone());
+            let truncations = memory.truncations;
             let split = memory.cached_from().clamp(range.start, range.end.max(range.start));
             let stored = memory.extents.iter().filter_map(|(indexes, segment)| {
                 let indexes = indexes.start.max(range.start)..indexes.end.min(split);
@@ -88,7 +89,9 @@ impl ShardLog {
             let cached: Vec<_> =
                 memory.cached(split..range.end).take(entries_max).cloned().collect();
             drop(memory);
-            let (mut entries, mut bytes, mut fits) = (Vec::<RaftEntry>::new(), 0, true);
+            let mut entries = Vec::<RaftEntry>::new();
+            let mut bytes = 0;
+            let mut fits = true;
             let mut take = |entry| {
                 bytes += cost(&entry);
                 let fits =

@@ -26,10 +26,10 @@ pub enum LogRequest {
     /// Deletes all entries up to `upto`.
     Purge { tail: ShardTail, upto: LogId },
     /// Deletes everything except the vote and the last log position.
-    Forget { tail: ShardTail, done: CompletionSender },
+    Clear { tail: ShardTail, done: CompletionSender },
     /// Records that the replica previously acknowledged an entry. Does nothing if the log already
     /// extends to that entry.
-    Promise { tail: ShardTail, acknowledged: LogId, done: CompletionSender },
+    RecordAcknowledged { tail: ShardTail, acknowledged: LogId, done: CompletionSender },
     /// Saves the in-memory commit indexes. This is always the last request.
     Close { done: CompletionSender },
 }
@@ -45,15 +45,15 @@ impl LogRequest {
             }
             Self::Purge { tail, upto } => tail.memory.lock().reaches(Some(*upto)),
             Self::Vote { tail, vote, .. } => tail.memory.lock().vote = Some(*vote),
-            Self::Forget { tail, .. } => tail.memory.lock().forget(),
-            Self::Truncate { .. } | Self::Promise { .. } | Self::Close { .. } => {}
+            Self::Clear { tail, .. } => tail.memory.lock().clear(),
+            Self::Truncate { .. } | Self::RecordAcknowledged { .. } | Self::Close { .. } => {}
         }
     }
 
     /// Returns the shard and entries if the request changes only entries and so can be journaled.
     pub fn for_journal(&self) -> Option<(ShardId, &[RaftEntry])> {
         let Self::Append { tail, entries, .. } = self else { return None };
-        tail.memory.lock().promised.is_none().then_some((tail.shard, entries))
+        tail.memory.lock().acknowledged.is_none().then_some((tail.shard, entries))
     }
 
     /// Acknowledges an append whose entries are in the journal.
@@ -66,15 +66,15 @@ impl LogRequest {
     }
 
     /// Sends the result to the requester.
-    pub fn answer(self, result: &Result<(), String>) {
+    pub fn respond(self, result: &Result<(), String>) {
         let result = result.clone().map_err(io::Error::other);
         let done = match self {
             Self::Append { done: Some(done), .. } => return done.io_completed(result),
             Self::Append { done: None, .. } | Self::Purge { .. } => return,
             Self::Vote { done, .. }
             | Self::Truncate { done, .. }
-            | Self::Promise { done, .. }
-            | Self::Forget { done, .. }
+            | Self::RecordAcknowledged { done, .. }
+            | Self::Clear { done, .. }
             | Self::Close { done } => done,
         };
         // The sender may have given up waiting.

@@ -86,7 +86,8 @@ pub enum Cleanup {
 
 impl Segment {
     pub fn new(directory: &Arc<dyn LogDirectory>, number: u64, db: Option<Database>) -> Arc<Self> {
-        let (directory, name) = (directory.clone(), segment_name(number));
+        let directory = directory.clone();
+        let name = segment_name(number);
         Arc::new(Self { directory, name, db: RwLock::new(db), obsolete: OnceLock::new() })
     }
 
@@ -122,7 +123,8 @@ impl Segment {
         mut visit: impl FnMut(RaftEntry) -> bool,
     ) -> Result<bool, StoreError> {
         self.view(|view| {
-            let (entries, blocks) = (view.open_table(ENTRIES)?, view.open_table(BLOCKS)?);
+            let entries = view.open_table(ENTRIES)?;
+            let blocks = view.open_table(BLOCKS)?;
             let mut block = None;
             for index in indexes {
                 let invalid = |what| corrupt(format!("entry {index} of {shard} {what}"));

@@ -56,8 +56,9 @@ impl SegmentSet {
 
     /// Stages an entry to be appended to the shard's log.
     pub fn append(&mut self, shard: ShardId, entry: RaftEntry) {
-        let (manifest, id) = (self.manifest(shard), entry.log_id);
-        manifest.promised.take_if(|promised| *promised <= id);
+        let manifest = self.manifest(shard);
+        let id = entry.log_id;
+        manifest.acknowledged.take_if(|acknowledged| *acknowledged <= id);
         if manifest.extents.last().is_some_and(|last| last.indexes.end > id.index) {
             manifest.retain(0..id.index, &LogSizes::default());
         }
@@ -120,7 +121,8 @@ impl SegmentSet {
     }
 
     fn stage(&mut self, shard: ShardId, entry: RaftEntry) {
-        let (number, bytes) = (self.header.number, cost(&entry) as u64);
+        let number = self.header.number;
+        let bytes = cost(&entry) as u64;
         self.manifest(shard).place(entry.log_id.index, number, bytes);
         self.header.bytes += bytes;
         self.staged.push((shard, entry));

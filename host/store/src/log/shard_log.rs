@@ -59,9 +59,9 @@ impl LogHandle {
         &self,
         request: impl FnOnce(CompletionSender) -> LogRequest,
     ) -> io::Result<()> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         self.send(request(done)).await?;
-        answer.await.unwrap_or_else(|_| Err(io::Error::other("the raft log is closed")))
+        response.await.unwrap_or_else(|_| Err(io::Error::other("the raft log is closed")))
     }
 }
 
@@ -74,8 +74,8 @@ impl ShardLog {
     /// Returns the last entry that this replica acknowledged, if that entry is now missing from the
     /// log. This happens when a replica is deleted or restored from an older copy. Its peers assume
     /// that it still has the entry, so it must neither campaign nor vote for a shorter log.
-    pub fn promised(&self) -> Option<LogId> {
-        self.tail.memory.lock().promised.filter(|_| !is_injected(Bug::ForgetPromise))
+    pub fn acknowledged(&self) -> Option<LogId> {
+        self.tail.memory.lock().acknowledged.filter(|_| !is_injected(Bug::ForgetPromise))
     }
 
     /// Returns the last entry, whether or not it is on disk yet.
@@ -115,17 +115,17 @@ impl ShardLog {
     }
 
     /// Durably records that this replica previously acknowledged the given entry; see
-    /// [`Self::promised`]. Does nothing if the log already extends to that entry.
-    pub async fn promise(&self, acknowledged: LogId) -> io::Result<()> {
+    /// [`Self::acknowledged`]. Does nothing if the log already extends to that entry.
+    pub async fn record_acknowledged(&self, acknowledged: LogId) -> io::Result<()> {
         let tail = self.tail.clone();
-        self.log.request(|done| LogRequest::Promise { tail, acknowledged, done }).await
+        self.log.request(|done| LogRequest::RecordAcknowledged { tail, acknowledged, done }).await
     }
 
     /// Deletes everything except the vote and last log position, which must outlive the replica.
     /// The caller must have stopped the replica's Raft instance.
-    pub async fn forget(&mut self) -> io::Result<()> {
+    pub async fn clear(&mut self) -> io::Result<()> {
         let tail = self.tail.clone();
-        self.log.request(|done| LogRequest::Forget { tail, done }).await
+        self.log.request(|done| LogRequest::Clear { tail, done }).await
     }
 }
 
@@ -145,7 +145,8 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
         if let Some(saved) = self.tail.memory.lock().vote {
             assert!(vote.leader_id >= saved.leader_id, "vote {vote} follows {saved}");
         }
-        let (tail, vote) = (self.tail.clone(), *vote);
+        let tail = self.tail.clone();
+        let vote = *vote;
         self.log.request(|done| LogRequest::Vote { tail, vote, done }).await
     }
 
@@ -175,7 +176,8 @@ impl RaftLogStorage<TypeConfig> for ShardLog {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         self.tail.memory.lock().truncate(last);
-        let (tail, from) = (self.tail.clone(), last.next_index());
+        let tail = self.tail.clone();
+        let from = last.next_index();
         self.log.request(|done| LogRequest::Truncate { tail, from, done }).await
     }
 

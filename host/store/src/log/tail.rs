@@ -48,7 +48,7 @@ pub struct Tail {
     pub vote: Option<Vote>,
     /// The last log entry that this node held before its previous replica of the shard was deleted.
     /// It is kept until the current log reaches that entry.
-    pub promised: Option<LogId>,
+    pub acknowledged: Option<LogId>,
     /// The last committed entry reported by openraft.
     pub committed: Option<LogId>,
     /// True if `committed` has not been saved yet.
@@ -76,8 +76,8 @@ struct CachedEntry {
 
 impl Tail {
     /// Discards everything except the vote and the last log position.
-    pub fn forget(&mut self) {
-        *self = Self { vote: self.vote, promised: self.promise(), ..Self::default() };
+    pub fn clear(&mut self) {
+        *self = Self { vote: self.vote, acknowledged: self.last_acknowledged(), ..Self::default() };
     }
 
     /// Returns the last entry, or the last purged entry if the log is empty.
@@ -87,13 +87,13 @@ impl Tail {
 
     /// Returns the position to retain if the log is deleted: the end of this log or the end of a
     /// previously deleted log for this shard, whichever is later.
-    pub fn promise(&self) -> Option<LogId> {
-        self.last().max(self.promised)
+    pub fn last_acknowledged(&self) -> Option<LogId> {
+        self.last().max(self.acknowledged)
     }
 
     /// Records that the log is durable up to `last`.
     pub fn reaches(&mut self, last: Option<LogId>) {
-        self.promised = self.promised.filter(|promised| Some(*promised) > last);
+        self.acknowledged = self.acknowledged.filter(|acknowledged| Some(*acknowledged) > last);
     }
 
     /// Adds entries and returns the append's sequence number.

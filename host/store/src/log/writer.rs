@@ -74,9 +74,9 @@ impl LogWriter {
             self.throttle.credit(appended);
             let mut result = Ok(());
             if !requests.is_empty() || !open {
-                let begun = Instant::now();
+                let started = Instant::now();
                 result = guarded(&failure, || self.write_durably(&mut requests, !open));
-                self.commits.lock().count(begun.elapsed().as_micros() as u64);
+                self.commits.lock().count(started.elapsed().as_micros() as u64);
             }
             if result.is_ok() {
                 requests.iter().for_each(LogRequest::record_written);
@@ -84,7 +84,7 @@ impl LogWriter {
             // Respond in reverse order, which openraft permits. Acknowledging the last append
             // implicitly acknowledges the earlier appends, so openraft wakes once and commits them
             // all together.
-            requests.drain(..).rev().for_each(|request| request.answer(&result));
+            requests.drain(..).rev().for_each(|request| request.respond(&result));
             if open && guarded(&failure, || self.maintain(appended)).is_err() {
                 self.segments.sparse = None;
             }
@@ -190,23 +190,25 @@ impl LogWriter {
             LogRequest::Purge { tail, upto } => {
                 let manifest = segments.manifest(tail.shard);
                 manifest.purged = manifest.purged.max(Some(*upto));
-                manifest.promised.take_if(|promised| *promised <= *upto);
+                manifest.acknowledged.take_if(|acknowledged| *acknowledged <= *upto);
                 manifest.retain(upto.index + 1..u64::MAX, &tail.memory.lock().sizes);
             }
-            LogRequest::Promise { tail, acknowledged, .. } => {
+            LogRequest::RecordAcknowledged { tail, acknowledged, .. } => {
                 // Update the in-memory state now, because a later append in this transaction may
                 // restore the missing entry.
                 let mut memory = tail.memory.lock();
-                if memory.promise() < Some(*acknowledged) {
-                    memory.promised = Some(*acknowledged);
-                    segments.manifest(tail.shard).promised = memory.promised;
+                if memory.last_acknowledged() < Some(*acknowledged) {
+                    memory.acknowledged = Some(*acknowledged);
+                    segments.manifest(tail.shard).acknowledged = memory.acknowledged;
                 }
             }
-            LogRequest::Forget { tail, .. } => {
-                let (manifest, mut memory) = (segments.manifest(tail.shard), tail.memory.lock());
+            LogRequest::Clear { tail, .. } => {
+                let manifest = segments.manifest(tail.shard);
+                let mut memory = tail.memory.lock();
                 memory.committed_unsaved = false;
-                let (vote, promised) = (manifest.vote, memory.promise());
-                *manifest = ShardManifest { vote, promised, ..ShardManifest::default() };
+                let vote = manifest.vote;
+                let acknowledged = memory.last_acknowledged();
+                *manifest = ShardManifest { vote, acknowledged, ..ShardManifest::default() };
             }
             LogRequest::Close { .. } => {}
         }

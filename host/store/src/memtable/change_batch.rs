@@ -125,7 +125,8 @@ mod tests {
             },
             changes: vec![],
         };
-        let (sets, mut batch) = (Vec::from_iter((1..=200).map(set)), ChangeBatch::default());
+        let sets = Vec::from_iter((1..=200).map(set));
+        let mut batch = ChangeBatch::default();
         sets.iter().for_each(|set| batch.push(set));
         assert_eq!(batch.sets(), sets);
         assert!(batch.encoded().len() < 16 * sets.len());

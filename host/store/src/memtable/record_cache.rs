@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn flush_that_adds_no_keys_still_updates_cached_ones() {
-        let (cache, key) = (RecordCache::default(), Key::first());
+        let cache = RecordCache::default();
+        let key = Key::first();
         cache.insert(&key, &record(1));
         for (written, cached) in [(Some(2), Some(2)), (None, None), (Some(3), None)] {
             cache.update(&key, &written.map(record), false);
@@ -130,7 +131,8 @@ mod tests {
 
     #[test]
     fn record_that_does_not_fit_still_evicts_its_predecessor() {
-        let (cache, key) = (RecordCache::default(), Key::first());
+        let cache = RecordCache::default();
+        let key = Key::first();
         cache.resize(1 << 20);
         cache.insert(&key, &record(1));
         assert_eq!(cache.get(&key), Some(record(1)));

@@ -66,7 +66,7 @@ impl StateReader {
         &self,
         refuse: impl FnOnce(&Resident) -> Option<E> + Send + 'static,
     ) -> Result<Result<(PinnedView, Gate), E>, HostError> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         let reader = self.clone();
         let inspection: Inspection = Box::new(move |state| {
             let (gate, opened) = oneshot::channel();
@@ -79,14 +79,15 @@ impl StateReader {
             (!is_injected(Bug::OpenGate)).then_some(opened)
         });
         self.send(ApplyRequest::Inspect(inspection)).await;
-        answer.await.map_err(|_| HostError::new("pinning a view", "the replica has stopped"))?
+        response.await.map_err(|_| HostError::new("pinning a view", "the replica has stopped"))?
     }
 
     pub(super) fn pin_now(&self) -> Result<PinnedView, HostError> {
         let transaction = self.shared.begin_read()?;
         let set = transaction.db().pragma_update(None, "cache_size", -PINNED_PAGE_CACHE_KIB);
         set.map_err(|error| HostError::new("pinning a view", error))?;
-        let (header, records) = (transaction.header(), Memtable::default());
+        let header = transaction.header();
+        let records = Memtable::default();
         Ok(PinnedView { header, transaction: Mutex::new(transaction), records })
     }
 }

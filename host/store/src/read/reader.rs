@@ -58,7 +58,9 @@ impl StateReader {
         read: impl Fn(&dyn View, Header) -> Result<R, HostError>,
     ) -> Result<R, HostError> {
         let live = self.shared.live.lock();
-        let (memtables, cache, header) = (live.memtables(), live.cache.clone(), live.status.header);
+        let memtables = live.memtables();
+        let cache = live.cache.clone();
+        let header = live.status.header;
         drop(live);
         let cache = Some((&cache, header.revision));
         let view = OverlayView { batch: None, memtables: &memtables, cache, db: None };
@@ -70,14 +72,14 @@ impl StateReader {
         &self,
         read: impl FnOnce(&dyn View, &Resident, Header) -> Result<R, HostError> + Send + 'static,
     ) -> Result<R, HostError> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         let inspection = Box::new(move |state: &BufferedState| {
             // The caller may have given up waiting.
             let _ = done.send(read(state, state.resident(), state.header()));
             None
         });
         self.send(ApplyRequest::Inspect(inspection)).await;
-        answer
+        response
             .await
             .map_err(|_| HostError::new("inspecting the state", "the replica has stopped"))?
     }
@@ -156,10 +158,10 @@ impl StateReader {
         let requests: [fn(CompletionSender) -> ApplyRequest; 2] =
             [|done| ApplyRequest::Flush { done }, |done| ApplyRequest::Vacuum { done }];
         for request in requests {
-            let (done, answer) = oneshot::channel();
+            let (done, response) = oneshot::channel();
             // The result can be ignored, because the replica records any failure itself.
             self.send(request(done)).await;
-            let _ = answer.await;
+            let _ = response.await;
         }
     }
 

@@ -33,7 +33,8 @@ pub struct ReplicaFiles {
 
 /// Checks the replica of `shard` in `dir`.
 pub fn examine(dir: &Path, identity: Identity, shard: ShardId) -> Result<ReplicaFiles, StoreError> {
-    let (mut files, mut corruption) = (ReplicaFiles::default(), vec![]);
+    let mut files = ReplicaFiles::default();
+    let mut corruption = vec![];
     let index = |log_id: Option<LogId>| log_id.map(|log_id| log_id.index);
     let diverged = recorded_divergence(dir)?;
     corruption.extend(diverged.as_ref().map(ToString::to_string));

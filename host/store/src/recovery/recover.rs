@@ -69,7 +69,8 @@ pub fn recover(
         if !error.is_corruption() {
             return Err(state_error("opening", &file.path)(error));
         }
-        let (shard, reason) = (owner.shard, error.to_string());
+        let shard = owner.shard;
+        let reason = error.to_string();
         tracing::warn!("change log of {shard} is corrupt: {reason}");
         if let Some(purged) = purged {
             let last = valid_snapshot(snapshots)?.and_then(|snapshot| snapshot.meta.last_log_id);

@@ -33,21 +33,23 @@ impl ReadTransaction {
         kept: impl Fn(&StateFile) -> Option<Connection>,
     ) -> Result<Self, HostError> {
         let file = live.lock().file.clone();
-        let begun = begin_on(&file, kept(&file));
+        let started = begin_on(&file, kept(&file));
         let live = live.lock();
         // The file may have been replaced before the transaction began. Its WAL may then already be
         // deleted, and the transaction would see stale data.
-        let (file, db) = match begun {
+        let (file, db) = match started {
             Ok((db, reached)) if live.file == file && reached >= live.flushed() => (file, db),
             // Retry while holding the lock, which blocks concurrent changes.
             _ => {
                 let file = live.file.clone();
-                let begun = begin_on(&file, kept(&file));
-                let (db, _) = begun.map_err(|error| HostError::new("starting a read", error))?;
+                let started = begin_on(&file, kept(&file));
+                let (db, _) = started.map_err(|error| HostError::new("starting a read", error))?;
                 (file, db)
             }
         };
-        let (number, memtables, header) = (file.number, live.memtables(), live.status.header);
+        let number = file.number;
+        let memtables = live.memtables();
+        let header = live.status.header;
         Ok(Self { number, db, memtables, cache: live.cache.clone(), header })
     }
 

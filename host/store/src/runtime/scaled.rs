@@ -57,7 +57,8 @@ impl TimeScale {
 
     /// Runs `future`, and every task that it spawns on [`Runtime`], at this scale.
     pub fn scope<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
-        let (mut future, mut scope) = (Box::pin(future), Scope { scale: Some(self), ..NO_SCOPE });
+        let mut future = Box::pin(future);
+        let mut scope = Scope { scale: Some(self), ..NO_SCOPE };
         poll_fn(move |context| {
             let _entered = scope.enter();
             future.as_mut().poll(context)
@@ -245,12 +246,12 @@ mod tests {
     /// Returns the real time that three waits of one second take in a new task.
     async fn three_waits() -> Duration {
         let waits = async {
-            let begun = ScaledInstant::now();
-            Runtime::sleep_until(begun + SECOND).await;
+            let started = ScaledInstant::now();
+            Runtime::sleep_until(started + SECOND).await;
             Runtime::sleep(SECOND).await;
             Runtime::timeout(SECOND, std::future::pending::<()>()).await.unwrap_err();
-            assert_eq!(ScaledInstant::now() - begun, 3 * SECOND);
-            begun.elapsed()
+            assert_eq!(ScaledInstant::now() - started, 3 * SECOND);
+            started.elapsed()
         };
         Runtime::spawn(waits).await.unwrap()
     }

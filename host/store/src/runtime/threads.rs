@@ -40,7 +40,8 @@ impl Threads {
     ) -> io::Result<Arc<Threads>> {
         let shared = Arc::new(Threads::default());
         for _ in 0..threads {
-            let (shared, begin) = (shared.clone(), begin.clone());
+            let shared = shared.clone();
+            let begin = begin.clone();
             let thread = thread::Builder::new().name(name.to_string()).stack_size(stack_bytes);
             thread.spawn(move || {
                 begin();
@@ -127,8 +128,8 @@ mod tests {
         let (done, ended) = mpsc::channel();
         for _ in 0..WORKERS {
             let done = done.clone();
-            let (mut first, second) =
-                (tokio::sync::mpsc::channel(1), tokio::sync::mpsc::channel(1));
+            let mut first = tokio::sync::mpsc::channel(1);
+            let second = tokio::sync::mpsc::channel(1);
             let (to_second, mut at_second) = second;
             let to_first = first.0.clone();
             threads.spawn(async move {

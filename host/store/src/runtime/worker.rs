@@ -91,7 +91,8 @@ fn block_for<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
             self.0.unpark();
         }
     }
-    let (mut future, waker) = (pin!(future), Waker::from(Arc::new(Unpark(thread::current()))));
+    let mut future = pin!(future);
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let deadline = Instant::now() + timeout;
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {

@@ -47,15 +47,15 @@ impl SnapshotDue {
 
     /// Returns the number of log bytes covered by a snapshot that starts now, to pass to
     /// [`Self::made`].
-    pub fn begun(&self) -> u64 {
+    pub fn started(&self) -> u64 {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// Records completion of the snapshot that covers `begun` log bytes. A caller that requested a
+    /// Records completion of the snapshot that covers `started` log bytes. A caller that requested a
     /// snapshot while this one was being built must ask again if it needs a more recent one.
-    pub fn made(&self, begun: u64) {
+    pub fn made(&self, started: u64) {
         self.wanted.store(false, Ordering::Relaxed);
-        let left = |bytes: u64| Some(bytes.saturating_sub(begun));
+        let left = |bytes: u64| Some(bytes.saturating_sub(started));
         let _ = self.log_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
     }
 }
@@ -66,17 +66,18 @@ mod tests {
 
     #[test]
     fn snapshot_threshold_scales_with_state_size() {
-        let (due, large) = (SnapshotDue::default(), 100 << 20);
+        let due = SnapshotDue::default();
+        let large = 100 << 20;
         assert!(due.take(SMALL_STATE_BYTES), "a small state is always due");
         assert!(!due.take(large));
         due.applied(large - 1);
         assert!(!due.take(large));
         due.applied(1);
         assert!(due.take(large));
-        let begun = due.begun();
+        let started = due.started();
         due.applied(7);
-        due.made(begun);
-        assert_eq!(due.begun(), 7, "later entries are not covered");
+        due.made(started);
+        assert_eq!(due.started(), 7, "later entries are not covered");
         assert!(!due.take(large));
         due.defer(true);
         assert!(!due.take(SMALL_STATE_BYTES), "deferred");

@@ -70,7 +70,8 @@ impl SnapshotFile {
         extents.iter().try_for_each(|extent| extent.check_present(files::directory_of(path)))?;
         let bytes = file_bytes + extents.iter().map(|extent| extent.bytes).sum::<u64>();
         let pin = Arc::new(segments::span(extents.first().copied(), extents.last().copied()));
-        let (path, extents) = (path.to_path_buf(), extents.into());
+        let path = path.to_path_buf();
+        let extents = extents.into();
         Ok(Self { path, bytes, checksum, file, file_bytes, extents, pin, checked: Arc::default() })
     }
 
@@ -174,7 +175,8 @@ impl SnapshotFile {
     }
 
     fn expect(&self, found: Checksum) -> Result<(), StoreError> {
-        let (path, what) = (&self.path, "checksum mismatch");
+        let path = &self.path;
+        let what = "checksum mismatch";
         ensure!(found.finish() == self.checksum, SnapshotCorruptSnafu { path, what });
         Ok(())
     }

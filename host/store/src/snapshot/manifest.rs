@@ -41,7 +41,9 @@ pub fn current(dir: &Path) -> Option<Snapshot> {
 pub fn write(dir: &Path, snapshot: &Snapshot) -> Result<(), StoreError> {
     let SnapshotFile { path, bytes, checksum, extents, .. } = &snapshot.snapshot;
     let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let (bytes, checksum, meta) = (*bytes, *checksum, snapshot.meta.clone());
+    let bytes = *bytes;
+    let checksum = *checksum;
+    let meta = snapshot.meta.clone();
     let manifest = SnapshotManifest { file, bytes, checksum, meta, extents: extents.to_vec() };
     files::replace(&dir.join(NAME), &aspen_core::codec::encode(&manifest))
 }

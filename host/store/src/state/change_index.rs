@@ -82,7 +82,8 @@ pub fn spill(
         let bytes = content.len() - BLOCK_HEADER_BYTES;
         if bytes >= CHANGE_ROW_BYTES || batches.peek().is_none() {
             content[..BLOCK_HEADER_BYTES].copy_from_slice(&(bytes as u32).to_le_bytes());
-            let (extent, hash) = (writer.append(&content, throttle)?, seahash::hash(&content));
+            let extent = writer.append(&content, throttle)?;
+            let hash = seahash::hash(&content);
             spilled.push(Block { last: batch.last.get(), time, extent, hash });
             content.truncate(BLOCK_HEADER_BYTES);
         }

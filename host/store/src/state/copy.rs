@@ -30,7 +30,8 @@ pub fn copy(
     let file = file.context(context)?;
     // Linux reports a write-back error once per open file description. The progress handler can
     // therefore ignore errors on its own handle, because syncing `file` will still report them.
-    let (mut growing, throttle) = (GrowingFile::open(path).context(context)?, throttle.clone());
+    let mut growing = GrowingFile::open(path).context(context)?;
+    let throttle = throttle.clone();
     let mut yielder = Yielder::new();
     let handler = move || {
         yielder.yield_if_due();
@@ -54,7 +55,8 @@ mod tests {
 
     #[test]
     fn storage_interrupted_copy_leaves_the_connection_usable() {
-        let (dir, throttle) = (tempfile::tempdir().unwrap(), IoThrottle::new());
+        let dir = tempfile::tempdir().unwrap();
+        let throttle = IoThrottle::new();
         let mut db = Connection::open(dir.path().join("state")).unwrap();
         db.execute_batch("CREATE TABLE kv (value)").unwrap();
         db.execute_batch(&"INSERT INTO kv VALUES (zeroblob(100000));".repeat(50)).unwrap();

@@ -27,11 +27,13 @@ pub fn write<'a>(
     records: impl Iterator<Item = (&'a Key, &'a Option<Record>)>,
     throttle: &IoThrottle,
 ) -> Result<(), StateFileError> {
-    let (mut set, mut set_large) = (db.prepare_cached(SET)?, db.prepare_cached(SET_LARGE)?);
+    let mut set = db.prepare_cached(SET)?;
+    let mut set_large = db.prepare_cached(SET_LARGE)?;
     let mut remove = db.prepare_cached("DELETE FROM kv WHERE key = ?1")?;
     let mut remove_large = db.prepare_cached("DELETE FROM large WHERE key = ?1")?;
     let had_large = db.prepare_cached("SELECT 1 FROM large")?.exists([])?;
-    let (mut uncharged, mut yielder) = (0, Yielder::new());
+    let mut uncharged = 0;
+    let mut yielder = Yielder::new();
     for (key, record) in records {
         yielder.yield_if_due();
         let key = key.as_bytes();

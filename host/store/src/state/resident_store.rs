@@ -120,7 +120,8 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let lease = LeaseId::new(number(row, 0)?);
-        let (ttl_ms, due) = (number(row, 1)?, Timestamp::new(number(row, 2)?));
+        let ttl_ms = number(row, 1)?;
+        let due = Timestamp::new(number(row, 2)?);
         let owner = Owner::new(number(row, 4)?);
         let image = LeaseImage { lease, ttl_ms, due, is_private: row.get(3)?, owner };
         compare(row, 5, &lease_sum(&image))?;
@@ -131,8 +132,8 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
     let mut statement = db.prepare(sql)?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
-        let (key, lease) =
-            (Key::new(blob(row, 0)?).map_err(corrupt)?, LeaseId::new(number(row, 1)?));
+        let key = Key::new(blob(row, 0)?).map_err(corrupt)?;
+        let lease = LeaseId::new(number(row, 1)?);
         let record = SqliteView(db).get(&key).map_err(|fault| StateFileError::of_row(&fault))?;
         if leases.get(lease).is_none() || record.is_none_or(|record| record.lease != lease) {
             return Err(StateFileError::Content { what: "a key's lease" });
@@ -166,10 +167,11 @@ fn load_tombstones(db: &Connection) -> Result<Tombstones, StateFileError> {
     let mut statement = db.prepare("SELECT key, revision, sum FROM tombstone ORDER BY key")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
-        let (key, revision) = (Key::new(blob(row, 0)?).map_err(corrupt)?, number(row, 1)?);
+        let key = Key::new(blob(row, 0)?).map_err(corrupt)?;
+        let revision = number(row, 1)?;
         compare(row, 2, &sum(&[key.as_bytes()], &[revision]))?;
         tombstones.restore(key, Revision::new(revision));
     }
-    tombstones.forget(meta::get(db, HORIZON)?);
+    tombstones.compact(meta::get(db, HORIZON)?);
     Ok(tombstones)
 }

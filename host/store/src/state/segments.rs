@@ -65,7 +65,8 @@ impl SegmentWriter {
             Some(open) => open,
             none => none.insert(create(&self.dir)?),
         };
-        let (segment, start) = (unsynced.segment, unsynced.start + unsynced.bytes);
+        let segment = unsynced.segment;
+        let start = unsynced.start + unsynced.bytes;
         let bytes = block.len() as u64;
         throttle.acquire(bytes);
         file.write_all_at(block, start)

@@ -40,7 +40,8 @@ pub struct SessionStore {
 impl SessionStore {
     /// Reads all sessions.
     pub fn load(db: &Connection) -> Result<(Self, Sessions), StateFileError> {
-        let (mut store, mut sessions) = (Self::default(), Sessions::default());
+        let mut store = Self::default();
+        let mut sessions = Sessions::default();
         let mut statement =
             db.prepare("SELECT id, caller, used, floor, owner, sum FROM session ORDER BY id")?;
         let mut rows = statement.query([])?;
@@ -225,7 +226,8 @@ mod tests {
         schema::create(&path, &schema::tests::OWNER, Default::default()).unwrap();
         let db = schema::open(&path).unwrap();
         let (mut store, mut sessions) = SessionStore::load(&db).unwrap();
-        let (session, now) = (SessionId::new(1), Timestamp::new(1));
+        let session = SessionId::new(1);
+        let now = Timestamp::new(1);
         sessions.open(session, Caller::LOCAL, Owner::ADMIN, now);
         for sequence in 1..=24 {
             let request = RequestId { session, sequence, acknowledged: 0 };

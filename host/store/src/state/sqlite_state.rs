@@ -103,7 +103,8 @@ impl SqliteState {
         if is_checked {
             check(&db)?;
         }
-        let (owner, progress) = (meta::get(&db, OWNER)?, meta::get(&db, PROGRESS)?);
+        let owner = meta::get(&db, OWNER)?;
+        let progress = meta::get(&db, PROGRESS)?;
         let (resident_store, resident) = ResidentStore::load(&db)?;
         let mut state = Self {
             membership: meta::get(&db, MEMBERSHIP)?,
@@ -162,7 +163,8 @@ impl SqliteState {
 
     /// Deletes segments that neither this state nor a snapshot needs.
     pub fn reclaim_segments(&mut self, throttle: &IoThrottle) -> Result<(), StateFileError> {
-        let (dir, used) = (self.file.dir(), change_index::used_segments(&self.db, &self.spilled)?);
+        let dir = self.file.dir();
+        let used = change_index::used_segments(&self.db, &self.spilled)?;
         let mut unused = segments::list(dir)?;
         unused.retain(|segment| !used.contains(segment) && !self.pins.contains(*segment));
         if !unused.is_empty() {
@@ -177,8 +179,10 @@ impl SqliteState {
     }
 
     fn measure(&mut self) -> Result<(), StateFileError> {
-        let (dir, used) = (self.file.dir(), change_index::used_segments(&self.db, &[])?);
-        let (mut changes, mut expired) = (0, 0);
+        let dir = self.file.dir();
+        let used = change_index::used_segments(&self.db, &[])?;
+        let mut changes = 0;
+        let mut expired = 0;
         for segment in segments::list(dir)? {
             let total = if used.contains(&segment) { &mut changes } else { &mut expired };
             *total += segments::path(dir, segment).metadata().map_or(0, |file| file.len());
@@ -270,7 +274,8 @@ impl SqliteState {
         &mut self,
         throttle: &IoThrottle,
     ) -> Result<Receiver<StoreError>, StoreError> {
-        let (path, throttle) = (with_suffix(&self.file.path, "-wal"), throttle.clone());
+        let path = with_suffix(&self.file.path, "-wal");
+        let throttle = throttle.clone();
         let (mut wal, (sender, errors)) = (GrowingFile::open(&path).ok(), channel());
         let handler = move || {
             throttle.acquire(FLUSH_CHARGE_BYTES);
@@ -311,7 +316,8 @@ impl SqliteState {
         if cfg!(madsim) || self.wal_bytes() <= UNSYNCED_BYTES_MAX {
             return Ok(());
         }
-        let (what, path) = ("checkpointing", &self.file.path);
+        let what = "checkpointing";
+        let path = &self.file.path;
         sync(path, throttle)?;
         let file = match &mut self.handle {
             Some(file) => file,
@@ -348,7 +354,8 @@ impl SqliteState {
     pub fn page_bytes(&self) -> Result<(u64, u64), rusqlite::Error> {
         let number =
             |name| self.db.pragma_query_value(None, name, |row| row.get(0).map(i64::cast_unsigned));
-        let (bytes, free) = (number("page_size")?, number("freelist_count")?);
+        let bytes = number("page_size")?;
+        let free = number("freelist_count")?;
         Ok(((number("page_count")? - free) * bytes, free * bytes))
     }
 
@@ -405,7 +412,8 @@ mod tests {
         }
         let mut memtables = Memtables::default();
         memtables.push(memtable, 0);
-        let (progress, membership) = (Progress::default(), StoredMembership::default());
+        let progress = Progress::default();
+        let membership = StoredMembership::default();
         let (cache, fills_cache, changes, resident) = Default::default();
         Flush { memtables, cache, fills_cache, changes, resident, progress, membership }
     }

@@ -103,7 +103,8 @@ fn open() -> Parts {
     let snapshots = Snapshots::open(dir.path()).unwrap();
     let shared =
         Arc::new(Shared::new(dir.path().to_path_buf(), owner, snapshots, live, IoThrottle::new()));
-    let (worker, requests) = (mpsc::channel(1).0, mpsc::channel(1).0.downgrade());
+    let worker = mpsc::channel(1).0;
+    let requests = mpsc::channel(1).0.downgrade();
     let reader = StateReader { shared, worker, requests };
     Parts { state, file, reader, _dir: dir }
 }
@@ -111,14 +112,18 @@ fn open() -> Parts {
 #[test]
 fn storage_tracks_record_and_change_set_memory_separately() {
     let Parts { mut state, _dir, .. } = open();
-    let (key, value) = (Key::try_from("key").unwrap(), Value::new(vec![0; 1_000]).unwrap());
-    let (version, revision, lease) = (Version::new(1), Revision::new(1), LeaseId::NONE);
+    let key = Key::try_from("key").unwrap();
+    let value = Value::new(vec![0; 1_000]).unwrap();
+    let version = Version::new(1);
+    let revision = Revision::new(1);
+    let lease = LeaseId::NONE;
     let record =
         Record { value, version, create_revision: revision, mod_revision: revision, lease };
     let changes = vec![Change { key: key.clone(), before: Some((&record).into()), after: None }; 5];
     state.set(&key, record);
     assert_eq!(state.unwritten_bytes(), 1_003 + RECORD_OVERHEAD_BYTES);
-    let (shard, time) = (super::SHARD, Default::default());
+    let shard = super::SHARD;
+    let time = Default::default();
     state.log_changes(ChangeSet { shard, revision, time, cause: Cause::Expiry, changes });
     state.commit().unwrap();
     assert!((5_000..6_000).contains(&state.unwritten_bytes()), "the larger one counts");
@@ -129,7 +134,8 @@ fn storage_tracks_record_and_change_set_memory_separately() {
 #[test]
 fn storage_overwrites_use_no_memory_but_count_toward_a_flush() {
     let Parts { mut state, _dir, .. } = open();
-    let (key, bytes) = (Key::try_from("key").unwrap(), 3 + RECORD_OVERHEAD_BYTES);
+    let key = Key::try_from("key").unwrap();
+    let bytes = 3 + RECORD_OVERHEAD_BYTES;
     for expected in [bytes, 2 * bytes] {
         for _ in 0..crate::limits::UNFLUSHED_MEMTABLES_MAX {
             state.remove(&key);
@@ -173,7 +179,8 @@ fn storage_reads_reuse_connections() {
 #[test]
 fn storage_flushed_records_are_read_from_the_cache() {
     let Parts { mut state, mut file, reader, _dir } = open();
-    let (key, revision) = (Key::first(), Revision::new(1));
+    let key = Key::first();
+    let revision = Revision::new(1);
     let record = Record::written(None, Value::new("v").unwrap(), revision, LeaseId::NONE);
     state.set(&key, record.clone());
     state.set_header(Header { revision, ..state.header() });
@@ -197,7 +204,8 @@ fn storage_flushed_records_are_read_from_the_cache() {
 
 /// Returns keys and their record, which are flushed to a state that counts as large.
 fn large_state(value_bytes: usize) -> (Parts, Vec<Key>, Record) {
-    let (mut parts, value) = (open(), Value::new(vec![1; value_bytes]).unwrap());
+    let mut parts = open();
+    let value = Value::new(vec![1; value_bytes]).unwrap();
     let keys = Vec::from_iter((1..=64).map(|number| Key::new([number]).unwrap()));
     let record = Record::written(None, value, Revision::new(1), LeaseId::NONE);
     parts.state.cache.resize(0);
@@ -302,16 +310,22 @@ proptest! {
         limit in prop_oneof![Just(usize::MAX), 1..4usize],
     ) {
         let Parts { mut state, mut file, reader, _dir } = open();
-        let (mut model, mut flush, mut readers) = (Model::new(), None::<Flush>, vec![]);
-        let (mut committed, mut index, mut is_between) = (Model::new(), 0, true);
+        let mut model = Model::new();
+        let mut flush = None::<Flush>;
+        let mut readers = vec![];
+        let mut committed = Model::new();
+        let mut index = 0;
+        let mut is_between = true;
         state.begin();
         for step in steps {
             index += 1;
             is_between &= !matches!(step, Step::Set(..) | Step::Remove(_));
             match step {
                 Step::Set(key, value) => {
-                    let (version, revision) = (Version::new(index), Revision::new(index));
-                    let (create_revision, mod_revision) = (revision, revision);
+                    let version = Version::new(index);
+                    let revision = Revision::new(index);
+                    let create_revision = revision;
+                    let mod_revision = revision;
                     let lease = LeaseId::NONE;
                     let record = Record { value, version, create_revision, mod_revision, lease };
                     state.set(&key, record.clone());

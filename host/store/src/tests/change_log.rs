@@ -112,9 +112,9 @@ fn storage_changes_written_before_an_uncommitted_flush_are_ignored() {
 async fn spill(machine: &mut StateMachine, reader: &StateReader, indexes: RangeInclusive<u64>) {
     let value = "v".repeat(CHANGE_SPILL_BYTES / indexes.clone().count());
     apply(machine, indexes.map(|index| put(index, None, "k", &value)).collect()).await.unwrap();
-    let (done, answer) = tokio::sync::oneshot::channel();
+    let (done, response) = tokio::sync::oneshot::channel();
     reader.requests.upgrade().unwrap().send(ApplyRequest::Vacuum { done }).await.ok().unwrap();
-    answer.await.unwrap().unwrap();
+    response.await.unwrap().unwrap();
     assert!(!reader.shared.live.lock().spilled.is_empty());
 }
 
@@ -245,7 +245,8 @@ fn storage_large_change_log_stays_out_of_the_database_and_the_snapshot_file() {
 
 #[test]
 fn storage_snapshot_keeps_expired_segments_until_it_has_been_sent() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     run(async {
         let (mut leader, leader_reader) = two_segments(from.path()).await;
         let sent = snapshot(&mut leader).await;
@@ -333,7 +334,8 @@ fn storage_corrupt_segment_is_detected_after_a_clean_shutdown() {
 
 #[test]
 fn storage_corrupt_shared_segment_loses_no_records_and_is_repaired_by_a_peer() {
-    let (dir, purged) = (tempfile::tempdir().unwrap(), Some(log_id(1, 10)));
+    let dir = tempfile::tempdir().unwrap();
+    let purged = Some(log_id(1, 10));
     run(async {
         let (mut peer, _reader) = two_segments(dir.path()).await;
         let Snapshot { meta, snapshot: file } = snapshot(&mut peer).await;
@@ -392,7 +394,8 @@ fn storage_corrupt_segment_stops_the_replica_until_it_is_rebuilt() {
 
 #[test]
 fn storage_corrupt_snapshot_of_an_intact_state_is_replaced_at_startup() {
-    let (dir, purged) = (tempfile::tempdir().unwrap(), Some(log_id(1, 10)));
+    let dir = tempfile::tempdir().unwrap();
+    let purged = Some(log_id(1, 10));
     run(async {
         let (mut machine, reader) = two_segments(dir.path()).await;
         retain(&mut machine, 21, 0).await;

@@ -278,7 +278,8 @@ fn storage_acknowledged_log_writes_survive_power_failure() {
         run(async {
             let mut rng = SmallRng::seed_from_u64(seed);
             let disks = Disks::default();
-            let (mut index, mut term) = (0, 0);
+            let mut index = 0;
+            let mut term = 0;
             for _ in 0..4 {
                 let log = disks.open();
                 let mut shard = log.shard(SHARD);

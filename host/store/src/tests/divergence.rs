@@ -14,7 +14,8 @@ use crate::recovery::recorded_divergence;
 use crate::{Divergence, Snapshots, StateMachine, StateReader, StoreError};
 
 fn divergence(index: u64, agreed: Option<u64>) -> Divergence {
-    let (own, theirs) = (Digest::new(1), Digest::new(2));
+    let own = Digest::new(1);
+    let theirs = Digest::new(2);
     let members = vec!["somebody".to_string()];
     Divergence { index, agreed, own, theirs, others: 2, voters: 3, members }
 }
@@ -119,7 +120,8 @@ fn storage_unreadable_marker_still_indicates_divergence() {
 
 #[test]
 fn storage_fetched_snapshot_replaces_a_diverged_state() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     run(async {
         let (machine, reader, _) = filled(dir.path()).await;
         reader.quarantine(divergence(3, Some(2))).await;
@@ -161,7 +163,8 @@ fn storage_log_discards_only_entries_that_contradict_the_state() {
             let deleted = log.fit(applied).await.unwrap();
             (log.get_log_state().await.unwrap().last_log_id, deleted)
         };
-        let (last, purged) = (Some(log_id(2, 5)), Some(log_id(2, 1)));
+        let last = Some(log_id(2, 5));
+        let purged = Some(log_id(2, 1));
         for fitting in [None, Some(log_id(2, 3)), last] {
             assert_eq!(fit(fitting).await, (last, purged), "{fitting:?}");
         }

@@ -137,7 +137,8 @@ fn quota() -> impl Strategy<Value = Command> {
 fn pinned() -> impl Strategy<Value = Call> {
     (key(), 0..3u8).prop_map(|(key, number)| {
         let component = ComponentRef::Hash(ComponentHash::of(&[number; 50]));
-        let (function, args) = ("run".to_string(), Bytes::new());
+        let function = "run".to_string();
+        let args = Bytes::new();
         Call::new(key, component, function, args)
     })
 }
@@ -154,7 +155,8 @@ fn command() -> impl Strategy<Value = Command> {
     });
     let call = key().prop_map(|key| {
         let component = ComponentRef::Name(Name::new("component-0").unwrap());
-        let (function, args) = ("run".to_string(), Bytes::new());
+        let function = "run".to_string();
+        let args = Bytes::new();
         Command::Call(Call::new(key, component, function, args))
     });
     let name = || (0..2u8).prop_map(|n| Name::new(format!("component-{n}")).unwrap());
@@ -181,7 +183,9 @@ fn command() -> impl Strategy<Value = Command> {
     let whole = |number: u8| Bytes::from(vec![number, number + 1]);
     let part = (3..6u8, 0..2usize).prop_map(move |(number, at)| {
         let whole = whole(number);
-        let (component, total, offset) = (ComponentHash::of(&whole), 2, at as u64);
+        let component = ComponentHash::of(&whole);
+        let total = 2;
+        let offset = at as u64;
         Command::UploadPart(UploadPart { component, total, offset, bytes: whole.slice(at..=at) })
     });
     let finish = (name(), 3..6u8).prop_map(move |(name, number)| Command::FinishUpload {
@@ -342,7 +346,8 @@ proptest! {
             let mut model = Model::new();
             let mut log = vec![];
             for (commands, pause) in batches {
-                let (mut entries, mut hash) = (vec![], None);
+                let mut entries = vec![];
+                let mut hash = None;
                 // Hash the state after the batch's first command.
                 let (first, rest) = commands.split_at(1);
                 let verify = [(None, Command::Verify)];
@@ -358,7 +363,8 @@ proptest! {
                     aspen_core::apply::apply(&mut model, &NoFunctions, SHARD, &decoded)
                         .unwrap();
                     if is_verify {
-                        let (resident, header) = (model.resident(), model.header());
+                        let resident = model.resident();
+                        let header = model.header();
                         let hashed = hash_state(&model, resident, &header, &|_| true).unwrap();
                         hash = Some((entry.log_id.index, hashed.unwrap()));
                     }

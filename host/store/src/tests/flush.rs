@@ -35,7 +35,8 @@ fn storage_crash_loses_the_buffer_and_the_log_restores_it() {
         apply(&mut machine, puts(1..=50)).await.unwrap();
         machine.flush().await.unwrap();
         apply(&mut machine, puts(51..=100)).await.unwrap();
-        let (status, crashed) = (reader.status(), crashed_copy(dir.path()));
+        let status = reader.status();
+        let crashed = crashed_copy(dir.path());
         close_state(machine, reader).await;
         let (mut machine, reader) = open_state(crashed.path());
         assert_eq!(machine.applied_state().await.unwrap().0, Some(log_id(1, 50)));
@@ -57,7 +58,8 @@ fn storage_readers_see_one_batch_while_flushes_run() {
         let (mut machine, reader) = open_bounded(dir.path(), 1);
         let done = Arc::new(AtomicBool::new(false));
         let read = |reader: StateReader, done: Arc<AtomicBool>| {
-            let (mut seen, mut reads) = (0, 0);
+            let mut seen = 0;
+            let mut reads = 0;
             while !done.load(Ordering::Relaxed) || seen < BATCHES {
                 let (values, header) = read_all(&reader, KEYS);
                 let first = values.first().copied().unwrap_or_default();
@@ -71,7 +73,8 @@ fn storage_readers_see_one_batch_while_flushes_run() {
         };
         let readers: Vec<_> = (0..2)
             .map(|_| {
-                let (reader, done) = (reader.clone(), done.clone());
+                let reader = reader.clone();
+                let done = done.clone();
                 std::thread::spawn(move || read(reader, done))
             })
             .collect();
@@ -161,13 +164,15 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
     let send = |batch: u64| {
         let entries = puts(batch * 40 + 1..=batch * 40 + 40);
         let entries = entries.into_iter().map(|entry| (entry, None)).collect();
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         sender.try_send(ApplyRequest::Apply { entries, done }).ok().unwrap();
-        answer
+        response
     };
     // Each batch exceeds the memtable limit, so one is being flushed while another is held in
     // memory.
-    let (mut first, mut second, mut third) = (send(0), send(1), send(2));
+    let mut first = send(0);
+    let mut second = send(1);
+    let mut third = send(2);
     assert!(worker.as_mut().now_or_never().is_none());
     first.try_recv().unwrap().unwrap();
     second.try_recv().unwrap().unwrap();

@@ -113,7 +113,8 @@ async fn receive(
 
 #[test]
 fn storage_fuzz_snapshot_transfer_is_atomic() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     run(async {
         let (mut leader, _leader_reader) = open_state(from.path());
         let entry = |index| put(index, None, &format!("k{index:04}"), "value of some length");

@@ -34,10 +34,10 @@ fn crashed(dir: &Path) -> tempfile::TempDir {
     copy
 }
 
-fn must_be_refused(dir: &Path, why: &str) {
+fn must_be_refused(dir: &Path, reason: &str) {
     let error = open_log(dir).err().unwrap();
     assert!(matches!(error, StoreError::LogCorrupt { .. }), "{error}");
-    assert!(chain(&error).contains(why), "{}", chain(&error));
+    assert!(chain(&error).contains(reason), "{}", chain(&error));
 }
 
 /// The power fails while writing a record, or while committing a full journal to redb.
@@ -45,13 +45,14 @@ fn must_be_refused(dir: &Path, why: &str) {
 fn storage_acknowledged_journal_writes_survive_power_failure() {
     for seed in 0..20 {
         run(async {
-            let (mut rng, disks) = (SmallRng::seed_from_u64(seed), Disks::default());
-            let mut answered: [Vec<RaftEntry>; 2] = Default::default();
+            let mut rng = SmallRng::seed_from_u64(seed);
+            let disks = Disks::default();
+            let mut responded: [Vec<RaftEntry>; 2] = Default::default();
             for term in 1..=4 {
                 let log = disks.open();
-                for (shard, answered) in (0..).map(ShardId::new).zip(&answered) {
-                    assert!(entries(&log, shard).await.starts_with(answered), "seed {seed}");
-                    let last = answered.last().map(|entry| entry.log_id);
+                for (shard, responded) in (0..).map(ShardId::new).zip(&responded) {
+                    assert!(entries(&log, shard).await.starts_with(responded), "seed {seed}");
+                    let last = responded.last().map(|entry| entry.log_id);
                     log.shard(shard).truncate_after(last).await.unwrap();
                 }
                 let (disk, most) =
@@ -59,12 +60,12 @@ fn storage_acknowledged_journal_writes_survive_power_failure() {
                 disk.lock().budget = Some(rng.random_range(1..most as u32));
                 loop {
                     let shard = rng.random_range(0..2);
-                    let (index, bytes) =
-                        (answered[shard].len() as u64 + 1, rng.random_range(0..9_000));
-                    let (mut of_shard, new) =
-                        (log.shard(ShardId::new(shard as u16)), entry(term, index, bytes));
+                    let index = responded[shard].len() as u64 + 1;
+                    let bytes = rng.random_range(0..9_000);
+                    let mut of_shard = log.shard(ShardId::new(shard as u16));
+                    let new = entry(term, index, bytes);
                     match append(&mut of_shard, vec![new.clone()]).await.await {
-                        Ok(Ok(())) => answered[shard].push(new),
+                        Ok(Ok(())) => responded[shard].push(new),
                         _ => break,
                     }
                 }
@@ -151,10 +152,10 @@ fn storage_journal_is_needed_only_until_the_log_is_closed() {
         let dir = tempfile::tempdir().unwrap();
         let log = open_log(dir.path()).unwrap();
         write(&log, entry(1, 1, 100)).await;
-        for (name, why) in [("journal", "journal file is"), ("00000001.redb", "segment is")] {
+        for (name, reason) in [("journal", "journal file is"), ("00000001.redb", "segment is")] {
             let copy = crashed(dir.path());
             std::fs::remove_file(copy.path().join(name)).unwrap();
-            must_be_refused(copy.path(), &format!("{why} missing"));
+            must_be_refused(copy.path(), &format!("{reason} missing"));
         }
         log.close().await.unwrap();
         assert!(!dir.path().join("journal").exists());

@@ -260,20 +260,20 @@ fn storage_log_of_another_format_is_refused_with_the_remedy() {
 #[test]
 fn storage_rolled_back_log_keeps_its_promised_id_until_it_catches_up() {
     let dir = tempfile::tempdir().unwrap();
-    let promised_after = async |index, acknowledged| {
+    let acknowledged_after = async |index, acknowledged| {
         let log = open_log(dir.path()).unwrap();
         let mut shard = log.shard(SHARD);
         append(&mut shard, vec![entry(1, index, 10)]).await.await.unwrap().unwrap();
-        shard.promise(log_id(1, acknowledged)).await.unwrap();
-        let promised = shard.promised();
+        shard.record_acknowledged(log_id(1, acknowledged)).await.unwrap();
+        let acknowledged = shard.acknowledged();
         log.close().await.unwrap();
-        promised
+        acknowledged
     };
     run(async {
-        assert_eq!(promised_after(1, 1).await, None);
-        assert_eq!(promised_after(2, 4).await, Some(log_id(1, 4)));
-        assert_eq!(promised_after(3, 1).await, Some(log_id(1, 4)));
-        assert_eq!(promised_after(4, 1).await, None);
+        assert_eq!(acknowledged_after(1, 1).await, None);
+        assert_eq!(acknowledged_after(2, 4).await, Some(log_id(1, 4)));
+        assert_eq!(acknowledged_after(3, 1).await, Some(log_id(1, 4)));
+        assert_eq!(acknowledged_after(4, 1).await, None);
     });
 }
 
@@ -285,52 +285,54 @@ fn storage_log_reset_keeps_only_its_promises() {
     let other = ShardId::new(1);
     run(async {
         let log = open_log(dir.path()).unwrap();
-        let (mut gone, mut stays) = (log.shard(SHARD), log.shard(other));
+        let mut gone = log.shard(SHARD);
+        let mut stays = log.shard(other);
         for log in [&mut gone, &mut stays] {
             append(log, (1..=9000).map(|index| entry(1, index, 10)).collect()).await;
             log.save_vote(&Vote::new(7, 1)).await.unwrap();
             log.save_committed(Some(log_id(1, 8000))).await.unwrap();
         }
-        gone.forget().await.unwrap();
+        gone.clear().await.unwrap();
         let state = gone.get_log_state().await.unwrap();
         assert_eq!((state.last_purged_log_id, state.last_log_id), (None, None));
         assert_eq!(gone.read_vote().await.unwrap(), Some(Vote::new(7, 1)));
-        assert_eq!((gone.promised(), stays.promised()), (Some(log_id(1, 9000)), None));
+        assert_eq!((gone.acknowledged(), stays.acknowledged()), (Some(log_id(1, 9000)), None));
         log.close().await.unwrap();
     });
     run(async {
         let log = open_log(dir.path()).unwrap();
-        let (mut gone, mut stays) = (log.shard(SHARD), log.shard(other));
+        let mut gone = log.shard(SHARD);
+        let mut stays = log.shard(other);
         assert_eq!((all(&mut gone).await.len(), all(&mut stays).await.len()), (0, 9000));
         assert_eq!((gone.purged(), gone.read_committed().await.unwrap()), (None, None));
         assert_eq!(gone.read_vote().await.unwrap(), Some(Vote::new(7, 1)));
         // The replica is removed again before it catches up, so the original position is kept.
         append(&mut gone, vec![entry(1, 1, 10), entry(1, 2, 10)]).await.await.unwrap().unwrap();
-        assert_eq!(gone.promised(), Some(log_id(1, 9000)));
-        gone.forget().await.unwrap();
-        assert_eq!(gone.promised(), Some(log_id(1, 9000)));
+        assert_eq!(gone.acknowledged(), Some(log_id(1, 9000)));
+        gone.clear().await.unwrap();
+        assert_eq!(gone.acknowledged(), Some(log_id(1, 9000)));
         append(&mut gone, vec![entry(1, 1, 10)]).await.await.unwrap().unwrap();
         log.close().await.unwrap();
         let log = open_log(dir.path()).unwrap();
         let mut gone = log.shard(SHARD);
-        assert_eq!((all(&mut gone).await.len(), gone.promised()), (1, Some(log_id(1, 9000))));
+        assert_eq!((all(&mut gone).await.len(), gone.acknowledged()), (1, Some(log_id(1, 9000))));
         // An entry from a later term counts as catching up, regardless of its index.
         append(&mut gone, vec![entry(8, 2, 10)]).await.await.unwrap().unwrap();
-        assert_eq!(gone.promised(), None);
+        assert_eq!(gone.acknowledged(), None);
         log.close().await.unwrap();
         let log = open_log(dir.path()).unwrap();
         let mut gone = log.shard(SHARD);
-        assert_eq!((all(&mut gone).await.len(), gone.promised()), (2, None));
+        assert_eq!((all(&mut gone).await.len(), gone.acknowledged()), (2, None));
         // A snapshot that covers the saved log position also counts as catching up.
-        gone.forget().await.unwrap();
+        gone.clear().await.unwrap();
         gone.purge(log_id(8, 1)).await.unwrap();
         append(&mut gone, vec![]).await.await.unwrap().unwrap();
-        assert_eq!(gone.promised(), Some(log_id(8, 2)));
+        assert_eq!(gone.acknowledged(), Some(log_id(8, 2)));
         gone.purge(log_id(8, 2)).await.unwrap();
         append(&mut gone, vec![]).await.await.unwrap().unwrap();
-        assert_eq!(gone.promised(), None);
+        assert_eq!(gone.acknowledged(), None);
         log.close().await.unwrap();
         let log = open_log(dir.path()).unwrap();
-        assert_eq!(log.shard(SHARD).promised(), None);
+        assert_eq!(log.shard(SHARD).acknowledged(), None);
     });
 }

@@ -86,13 +86,15 @@ pub fn put(index: u64, sequence: Option<u64>, key: &str, value: &str) -> RaftEnt
         sequence,
         acknowledged: 0,
     });
-    let (key, value) = (Key::try_from(key).unwrap(), Value::try_from(value).unwrap());
+    let key = Key::try_from(key).unwrap();
+    let value = Value::try_from(value).unwrap();
     let command = Command::Transact(Transact::writes([WriteOp::set(key, value)]));
     proposal(index, request, command)
 }
 
 pub fn proposal(index: u64, request: Option<RequestId>, command: Command) -> RaftEntry {
-    let (stamp, caller) = (Timestamp::new(index * 10), Caller::LOCAL);
+    let stamp = Timestamp::new(index * 10);
+    let caller = Caller::LOCAL;
     let entry = aspen_core::entry::Entry {
         layout: Default::default(),
         stamp,
@@ -130,7 +132,9 @@ pub fn open_bounded(dir: &Path, memtable_bytes_max: usize) -> (StateMachine, Sta
 
 fn config(dir: &Path, purged: Option<LogId>) -> StateConfig {
     let router = ShardRouter::new(1).unwrap();
-    let (dir, shard, identity) = (dir.join("s0"), SHARD, ME);
+    let dir = dir.join("s0");
+    let shard = SHARD;
+    let identity = ME;
     StateConfig { dir, shard, router, identity, purged, cache: Default::default() }
 }
 
@@ -140,7 +144,8 @@ fn config(dir: &Path, purged: Option<LogId>) -> StateConfig {
 pub fn crashed_copy(dir: &Path) -> tempfile::TempDir {
     let from = dir.join("s0");
     loop {
-        let (copy, names) = (tempfile::tempdir().unwrap(), crate::files::names(&from).unwrap());
+        let copy = tempfile::tempdir().unwrap();
+        let names = crate::files::names(&from).unwrap();
         let to = copy.path().join("s0");
         std::fs::create_dir(&to).unwrap();
         let mut files = names.iter().rev().filter(|name| !name.ends_with("-shm"));

@@ -36,7 +36,8 @@ fn all(view: &PinnedView) -> (Vec<u64>, u64) {
 
 #[test]
 fn storage_pinned_views_survive_batches_flushes_and_snapshots() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     run(async {
         // The one-byte memtable limit keeps a flush running at all times.
         let (mut machine, reader) = open_bounded(dir.path(), 1);

@@ -102,7 +102,7 @@ fn storage_corrupt_state_is_set_aside_and_rebuilt_from_the_log() {
 /// An index duplicates data from the rows but has no checksums of its own.
 #[test]
 fn storage_corrupt_key_in_the_lease_index_is_detected() {
-    let places = |bytes: &[u8]| {
+    let positions = |bytes: &[u8]| {
         let at = bytes.windows(6).enumerate();
         at.filter(|(_, found)| found == b"leased").map(|(at, _)| at).collect::<Vec<_>>()
     };
@@ -117,9 +117,9 @@ fn storage_corrupt_key_in_the_lease_index_is_detected() {
             apply(&mut machine, vec![without_changes(), proposal(1, None, command)]).await.unwrap();
             close_state(machine, reader).await;
             corruption(dir.path(), |bytes| {
-                let places = places(bytes);
-                assert_eq!(places.len(), 2, "in the table and in the index");
-                bytes[places[place]] ^= 0x55;
+                let positions = positions(bytes);
+                assert_eq!(positions.len(), 2, "in the table and in the index");
+                bytes[positions[place]] ^= 0x55;
             });
             // After a clean shutdown, rows are verified on read, but the index is verified on open.
             let (mut machine, _reader) = open_state(dir.path());
@@ -174,7 +174,8 @@ fn storage_lost_state_is_refused_when_nothing_can_rebuild_it() {
 
 #[test]
 fn storage_state_behind_the_purged_log_is_restored_from_its_snapshot() {
-    let (dir, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let old = tempfile::tempdir().unwrap();
     run(async {
         // A power failure may roll the state back to any earlier batch, in this case to empty.
         let (machine, reader) = open_state(old.path());

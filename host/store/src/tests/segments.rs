@@ -29,7 +29,7 @@ enum Step {
     Truncate(usize),
     /// Deletes this many entries from the start.
     Purge(usize),
-    Forget,
+    Clear,
 }
 
 /// A script that starts a new segment three times, truncates across segments, and leaves two
@@ -39,7 +39,7 @@ const SCRIPT: [(ShardId, Step); 16] = [
     (GONE, Step::Vote),
     (IDLE, Step::Append(10)),
     (SHARD, Step::Append(9_000)),
-    (GONE, Step::Forget),
+    (GONE, Step::Clear),
     (IDLE, Step::Append(10)),
     (SHARD, Step::Append(10)),
     (SHARD, Step::Append(9_000)),
@@ -62,7 +62,8 @@ struct Model {
 
 /// Applies a step to the model, then to the log, and waits until it is durable.
 async fn perform(log: &Log, models: &mut [Model], shard: ShardId, step: Step) -> io::Result<()> {
-    let (mut log, model) = (log.shard(shard), &mut models[usize::from(shard.get())]);
+    let mut log = log.shard(shard);
+    let model = &mut models[usize::from(shard.get())];
     let mut new = vec![];
     match step {
         Step::Append(bytes) => {
@@ -85,9 +86,9 @@ async fn perform(log: &Log, models: &mut [Model], shard: ShardId, step: Step) ->
             // The empty append below waits for the purge.
             log.purge(last.log_id).await?;
         }
-        Step::Forget => {
+        Step::Clear => {
             *model = Model { term: model.term, ..Model::default() };
-            return log.forget().await;
+            return log.clear().await;
         }
     }
     try_append(&mut log, new).await?.await.unwrap()
@@ -109,7 +110,8 @@ fn open(disks: &Disks) -> Result<Log, StoreError> {
 
 /// Runs steps until one fails. Returns the expected contents before and after the failed step.
 async fn play(disks: &Disks, start: Vec<Model>, steps: &[(ShardId, Step)]) -> [Vec<Model>; 2] {
-    let (mut before, mut after) = (start.clone(), start);
+    let mut before = start.clone();
+    let mut after = start;
     if let Ok(log) = open(disks) {
         let _boost = log.throttle().boost();
         for (shard, step) in steps {
@@ -136,7 +138,8 @@ async fn recover(disks: &Disks, allowed: [Vec<Model>; 2], case: &str) -> Vec<Mod
 fn fail_at_every_step(restart: impl Fn(&Disks, &mut SmallRng)) {
     for in_cleaner in [false, true] {
         for steps in 0.. {
-            let (disks, mut rng) = (Disks::default(), SmallRng::seed_from_u64(steps as u64));
+            let disks = Disks::default();
+            let mut rng = SmallRng::seed_from_u64(steps as u64);
             *disks.outage.lock() = Some(Outage { steps, in_cleaner });
             let allowed = run(play(&disks, vec![Model::default(); 3], &SCRIPT));
             if disks.outage.lock().take().unwrap().steps >= 0 {
@@ -166,7 +169,8 @@ fn storage_log_loses_nothing_when_the_repair_of_a_torn_seal_is_interrupted() {
     let script = [(SHARD, Step::Append(9_000)), (SHARD, Step::Vote)];
     for sealing in 0.. {
         for repairing in 0.. {
-            let (disks, mut rng) = (Disks::default(), SmallRng::seed_from_u64(sealing as u64));
+            let disks = Disks::default();
+            let mut rng = SmallRng::seed_from_u64(sealing as u64);
             let mut fail = |outage, script| {
                 *disks.outage.lock() = Some(outage);
                 let allowed = run(play(&disks, vec![Model::default(); 3], script));
@@ -189,7 +193,7 @@ fn storage_log_loses_nothing_when_the_repair_of_a_torn_seal_is_interrupted() {
 #[test]
 fn storage_log_matches_a_model_through_repeated_failures() {
     let step = |rng: &mut SmallRng| match rng.random_range(0..40) {
-        0 => Step::Forget,
+        0 => Step::Clear,
         1..5 => Step::Vote,
         5..8 => Step::Truncate(rng.random_range(0..4)),
         8..12 => Step::Purge(rng.random_range(1..9)),
@@ -197,7 +201,8 @@ fn storage_log_matches_a_model_through_repeated_failures() {
         _ => Step::Append(rng.random_range(0..5_000)),
     };
     for seed in 0..10 {
-        let (disks, mut rng) = (Disks::default(), SmallRng::seed_from_u64(seed));
+        let disks = Disks::default();
+        let mut rng = SmallRng::seed_from_u64(seed);
         let mut models = vec![Model::default(); 3];
         for _ in 0..10 {
             let script = [(); 60].map(|()| (ShardId::new(rng.random_range(0..3)), step(&mut rng)));
@@ -243,9 +248,9 @@ fn storage_missing_foreign_or_corrupt_segment_is_refused_and_nothing_is_deleted(
     let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     run(filled(dir.path(), ME, 3));
     run(filled(other.path(), Identity { cluster: 8, ..ME }, 3));
-    let refused = |why: &str| {
+    let refused = |reason: &str| {
         let error = run(async { Log::open(dir.path(), ME).err().unwrap().to_string() });
-        assert!(error.contains(why), "{error}");
+        assert!(error.contains(reason), "{error}");
     };
     let name = |number: u64| format!("{number:08}.redb");
     for number in 1..=4 {
@@ -293,7 +298,8 @@ fn storage_entry_corrupted_after_startup_is_not_returned() {
 fn storage_deleting_a_segment_does_not_block_writes() {
     let disks = Disks::default();
     run(async {
-        let (log, mut models) = (open(&disks).unwrap(), [Model::default()]);
+        let log = open(&disks).unwrap();
+        let mut models = [Model::default()];
         let blocked = disks.deletion.lock().await;
         for step in [Step::Append(9_000), Step::Purge(1)].repeat(5) {
             perform(&log, &mut models, SHARD, step).await.unwrap();

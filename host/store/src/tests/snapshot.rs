@@ -38,7 +38,8 @@ pub fn send(
 
 #[test]
 fn storage_snapshot_transfers_state_to_another_replica() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     run(async {
         let (mut leader, leader_reader) = open_state(from.path());
         apply(&mut leader, puts(1..=500)).await.unwrap();
@@ -95,7 +96,8 @@ fn storage_snapshot_of_a_large_state_waits_until_the_log_has_grown() {
 
 #[test]
 fn storage_snapshot_corrupted_in_transit_is_rejected() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     run(async {
         let (mut leader, _) = open_state(from.path());
         apply(&mut leader, puts(1..=100)).await.unwrap();
@@ -200,7 +202,8 @@ fn storage_snapshot_is_oversized_only_if_the_state_is_much_smaller() {
 
 #[test]
 fn storage_layout_comes_from_the_snapshot_and_not_from_the_configuration() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     run(async {
         let router = ShardRouter::new(4).unwrap();
         let config = StateConfig { router, ..config(from.path(), None) };

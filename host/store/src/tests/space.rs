@@ -44,7 +44,8 @@ fn storage_log_size_is_proportional_to_its_entries() {
         });
         let db = redb::Database::open(dir.path().join("00000001.redb")).unwrap();
         let stats = db.begin_write().unwrap().stats().unwrap();
-        let (taken, sent) = (stats.allocated_pages() as usize * stats.page_size(), bytes * count);
+        let taken = stats.allocated_pages() as usize * stats.page_size();
+        let sent = bytes * count;
         assert!(taken < sent + sent / 4, "{count} entries of {bytes} bytes take {taken}");
     }
 }
@@ -57,14 +58,15 @@ fn storage_log_reclaims_the_space_of_deleted_entries() {
     let (last, vote) = run(async {
         let log = Log::open_in(Arc::new(LogFiles(dir.path().into())), ME, 4 << 20).unwrap();
         assert!(!dir.path().join("next.tmp").exists());
-        let (mut shard, mut other) =
-            (log.shard(SHARD), log.shard(aspen_core::ids::ShardId::new(7)));
+        let mut shard = log.shard(SHARD);
+        let mut other = log.shard(aspen_core::ids::ShardId::new(7));
         append(&mut other, entries(&SIZES)).await.await.unwrap().unwrap();
         let large = (1..=80).map(|index| entry(1, index, 512 << 10)).collect();
         append(&mut shard, large).await.await.unwrap().unwrap();
         assert!(log.disk_bytes() > 40 << 20);
         shard.purge(log_id(1, 78)).await.unwrap();
-        let (mut next, mut term) = (81, 1);
+        let mut next = 81;
+        let mut term = 1;
         for _ in 0..20 {
             append(&mut shard, vec![entry(term, next, 3_000), entry(term, next + 1, 9_000)]).await;
             term += 1;
@@ -103,10 +105,11 @@ fn delete(index: u64, key: &str) -> RaftEntry {
 
 /// Returns the lengths of a state's database file and write-ahead log.
 fn lengths(dir: &Path) -> (u64, u64) {
-    let (mut database, mut log) = (0, 0);
+    let mut database = 0;
+    let mut log = 0;
     for file in fs::read_dir(dir.join("s0")).unwrap().map(Result::unwrap) {
-        let (name, bytes) =
-            (file.file_name().into_string().unwrap(), file.metadata().unwrap().len());
+        let name = file.file_name().into_string().unwrap();
+        let bytes = file.metadata().unwrap().len();
         match () {
             () if name.starts_with("state-") && name.ends_with(".db") => database += bytes,
             () if name.ends_with("-wal") => log += bytes,

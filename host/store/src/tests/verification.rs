@@ -44,7 +44,8 @@ fn file(dir: &Path) -> Connection {
 
 #[test]
 fn storage_altered_value_with_a_valid_checksum_changes_the_hash() {
-    let (good, bad) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let good = tempfile::tempdir().unwrap();
+    let bad = tempfile::tempdir().unwrap();
     run(async {
         let mut hashes = vec![];
         for dir in [&good, &bad] {
@@ -136,7 +137,8 @@ fn storage_recent_hashes_are_retained() {
 
 #[test]
 fn storage_hash_is_unaffected_by_a_snapshot_install() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader) = open_state(dir.path());
         let (mut ahead, ahead_reader) = open_state(other.path());

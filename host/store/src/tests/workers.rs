@@ -12,14 +12,14 @@ const MANY: usize = 1_000;
 
 #[test]
 fn storage_waiting_workers_release_their_threads() {
-    let (answers, answered) = blocking::channel();
+    let (responses, responded) = blocking::channel();
     let mut workers = vec![];
     for number in 0..MANY {
         let (sender, mut jobs) = mpsc::channel(1);
-        let answers = answers.clone();
+        let responses = responses.clone();
         let work = async move {
             while let Some(()) = jobs.recv().await {
-                answers.send(number).unwrap();
+                responses.send(number).unwrap();
             }
         };
         workers.push((sender, Pool::Apply.spawn(work).unwrap()));
@@ -27,7 +27,7 @@ fn storage_waiting_workers_release_their_threads() {
     // Send in reverse order, so that the earlier workers are still waiting.
     for (number, (sender, _)) in workers.iter().enumerate().rev() {
         sender.try_send(()).unwrap();
-        assert_eq!(answered.recv().unwrap(), number);
+        assert_eq!(responded.recv().unwrap(), number);
     }
     drop(workers);
 }
@@ -38,9 +38,9 @@ fn storage_worker_panic_is_isolated() {
         let worker = Pool::Flush.spawn(async { panic!("on purpose") }).unwrap();
         assert!(!block_on(worker.join()));
     }
-    let (sender, answer) = blocking::channel();
+    let (sender, response) = blocking::channel();
     drop(Pool::Flush.spawn(async move { sender.send(7).unwrap() }).unwrap());
-    assert_eq!(answer.try_recv(), Ok(7), "dropping a worker joins it");
+    assert_eq!(response.try_recv(), Ok(7), "dropping a worker joins it");
 }
 
 #[test]

@@ -46,9 +46,10 @@ impl Crates {
             let (package, features) = line.split_once('|')?;
             let mut words = package.split(' ');
             let depth = words.next()?.parse().ok()?;
-            let (name, version) = (words.next()?.into(), words.next()?.trim_start_matches('v'));
+            let name = words.next()?.into();
+            let version = words.next()?.trim_start_matches('v');
             let features = features.trim_end_matches(" (*)").into();
-            let is_own = words.next().is_some_and(|place| place.starts_with("(/"));
+            let is_own = words.next().is_some_and(|path| path.starts_with("(/"));
             Some(ListedCrate { depth, name, version: version.into(), features, is_own })
         });
         Crates(listed.collect())

@@ -45,8 +45,8 @@ pub enum ClientGenError {
     #[snafu(display("world {world} exports no functions"))]
     NoFunction { world: String },
     /// A function uses a type that Aspen does not support.
-    #[snafu(display("function {function:?} cannot be called: {why}"))]
-    Unsupported { function: String, why: &'static str },
+    #[snafu(display("function {function:?} cannot be called: {reason}"))]
+    Unsupported { function: String, reason: &'static str },
     /// The cluster's description of a component contains an invalid table schema.
     #[snafu(context(false), display("{source}"))]
     Table { source: TableError },

@@ -65,7 +65,8 @@ impl Interface {
     fn signature(&self, function: &Function) -> String {
         let Function { wit: name, params, result, .. } = function;
         let result = result.as_ref().map(|shape| format!(" -> {}", self.name(Some(shape))));
-        let (params, result) = (self.list("parameter", params), result.unwrap_or_default());
+        let params = self.list("parameter", params);
+        let result = result.unwrap_or_default();
         let directives = self.0.signature(function).directives();
         let comment = if directives.is_empty() { "" } else { "  // " };
         format!("{name}: func({params}){result}{comment}{directives}")
@@ -103,50 +104,52 @@ struct Diff<'a> {
 
 impl Diff<'_> {
     fn function(&mut self, old: &Function) {
-        let place = format!("function {}", old.wit);
+        let location = format!("function {}", old.wit);
         let Some(new) = self.new.0.functions.iter().find(|it| it.wit == old.wit) else {
-            self.lines.insert(format!("{place} was removed"));
+            self.lines.insert(format!("{location} was removed"));
             return;
         };
         if !new.routing.keeps_keys_of(&old.routing) {
             let was = self.old.0.signature(old).directives();
-            self.lines.insert(format!("{place} is no longer routed by {was}"));
+            self.lines.insert(format!("{location} is no longer routed by {was}"));
         }
         if old.params.len() == new.params.len() {
             for (old, new) in old.params.iter().zip(&new.params) {
-                let place = format!("{place}: parameter {}", new.wit);
-                self.shape(&place, old.shape.as_ref(), new.shape.as_ref());
+                let location = format!("{location}: parameter {}", new.wit);
+                self.shape(&location, old.shape.as_ref(), new.shape.as_ref());
             }
         } else {
-            self.parts(&place, "parameter", &old.params, &new.params);
+            self.parts(&location, "parameter", &old.params, &new.params);
         }
-        self.shape(&format!("{place}: result"), old.result.as_ref(), new.result.as_ref());
+        self.shape(&format!("{location}: result"), old.result.as_ref(), new.result.as_ref());
     }
 
-    fn parts(&mut self, place: &str, noun: &str, old: &[Part], new: &[Part]) {
+    fn parts(&mut self, location: &str, noun: &str, old: &[Part], new: &[Part]) {
         let mut order = vec![];
         for part in old {
-            let place = format!("{place}: {noun} {}", part.wit);
+            let location = format!("{location}: {noun} {}", part.wit);
             if let Some(index) = new.iter().position(|it| it.wit == part.wit) {
                 order.push(index);
-                self.shape(&place, part.shape.as_ref(), new[index].shape.as_ref());
+                self.shape(&location, part.shape.as_ref(), new[index].shape.as_ref());
             } else {
-                self.lines.insert(format!("{place} was removed"));
+                self.lines.insert(format!("{location} was removed"));
             }
         }
         let added = new.iter().filter(|part| old.iter().all(|it| it.wit != part.wit));
-        self.lines.extend(added.map(|part| format!("{place}: {noun} {} was added", part.wit)));
+        self.lines.extend(added.map(|part| format!("{location}: {noun} {} was added", part.wit)));
         if !order.is_sorted() {
-            self.lines.insert(format!("{place}: {noun}s were reordered"));
+            self.lines.insert(format!("{location}: {noun}s were reordered"));
         }
     }
 
-    fn shape(&mut self, place: &str, old: Option<&Shape>, new: Option<&Shape>) {
-        let (before, after) = (&self.old.0, &self.new.0);
+    fn shape(&mut self, location: &str, old: Option<&Shape>, new: Option<&Shape>) {
+        let before = &self.old.0;
+        let after = &self.new.0;
         if old.map(|it| before.ty(it)) == new.map(|it| after.ty(it)) {
             return;
         }
-        let (old, new) = (old.map(|it| before.behind(it)), new.map(|it| after.behind(it)));
+        let old = old.map(|it| before.behind(it));
+        let new = new.map(|it| after.behind(it));
         if let (Some(Shape::Named(old)), Some(Shape::Named(new))) = (old, new) {
             let NamedType { wit: name, definition, .. } = &after.types[*new];
             let (was, _, old) = before.types[*old].definition.members();
@@ -159,10 +162,11 @@ impl Diff<'_> {
             old.and_then(Shape::generic).zip(new.and_then(Shape::generic))
             && (was, old.len()) == (now, new.len())
         {
-            old.into_iter().zip(new).for_each(|(old, new)| self.shape(place, old, new));
+            old.into_iter().zip(new).for_each(|(old, new)| self.shape(location, old, new));
         } else {
-            let (old, new) = (self.old.name(old), self.new.name(new));
-            self.lines.insert(format!("{place} uses {new} instead of {old}"));
+            let old = self.old.name(old);
+            let new = self.new.name(new);
+            self.lines.insert(format!("{location} uses {new} instead of {old}"));
         }
     }
 }

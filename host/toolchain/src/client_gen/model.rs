@@ -192,7 +192,8 @@ impl Module {
         params: Vec<Part>,
         result: Option<Shape>,
     ) {
-        let (rust, routing) = (snake(wit, names::METHODS), Routing::default());
+        let rust = snake(wit, names::METHODS);
+        let routing = Routing::default();
         self.functions.push(Function { wit: wit.into(), rust, docs, params, result, routing });
     }
 

@@ -46,7 +46,8 @@ pub(super) fn camel(wit: &str) -> String {
 /// Converts a name from a table schema, which may be any string, to a WIT name: `unitPrice` becomes
 /// `unit-price`, and `3d` becomes `x3d`.
 pub(super) fn identifier(name: &str) -> String {
-    let (mut separated, mut previous) = (String::new(), ' ');
+    let mut separated = String::new();
+    let mut previous = ' ';
     for letter in name.chars() {
         if letter.is_ascii_uppercase() && !previous.is_ascii_uppercase() {
             separated.push('-');

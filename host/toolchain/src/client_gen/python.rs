@@ -190,7 +190,8 @@ impl Writer<'_> {
             (options, ", key, cross_shard, query")
         };
         let typed = format!("self, {typed}{options}");
-        let (name, typed) = (snake(wit, &["subscribe"]), typed.trim_end_matches(", "));
+        let name = snake(wit, &["subscribe"]);
+        let typed = typed.trim_end_matches(", ");
         self.line(4, &format!("{define} {name}({typed}) -> {ok}:"));
         let mut text = docs.as_deref().unwrap_or_default().trim_end().to_string();
         if let Some(error) = error {

@@ -35,38 +35,42 @@ struct Reader {
 }
 
 impl Reader {
-    /// Converts the type used at `place`.
-    fn shape(&mut self, ty: &Type, place: &str) -> Result<Shape, ClientGenError> {
+    /// Converts the type used at `location`.
+    fn shape(&mut self, ty: &Type, location: &str) -> Result<Shape, ClientGenError> {
         if let Some((_, shape)) = self.seen.iter().find(|(seen, _)| seen == ty) {
             return Ok(shape.clone());
         }
-        let Some(definition) = self.definition(ty, place)? else {
-            return self.structural(ty, place);
+        let Some(definition) = self.definition(ty, location)? else {
+            return self.structural(ty, location);
         };
-        let shape = self.module.add(place, None, definition)?;
+        let shape = self.module.add(location, None, definition)?;
         self.seen.push((ty.clone(), shape.clone()));
         Ok(shape)
     }
 
-    fn maybe(&mut self, ty: Option<&Type>, place: &str) -> Result<Option<Shape>, ClientGenError> {
-        ty.map(|ty| self.shape(ty, place)).transpose()
+    fn maybe(
+        &mut self,
+        ty: Option<&Type>,
+        location: &str,
+    ) -> Result<Option<Shape>, ClientGenError> {
+        ty.map(|ty| self.shape(ty, location)).transpose()
     }
 
     /// Converts a WIT type that has a built-in Rust equivalent.
-    fn structural(&mut self, ty: &Type, place: &str) -> Result<Shape, ClientGenError> {
+    fn structural(&mut self, ty: &Type, location: &str) -> Result<Shape, ClientGenError> {
         Ok(match ty {
-            Type::List(element) => Shape::List(Box::new(self.shape(element, place)?)),
-            Type::Option(inner) => Shape::Option(Box::new(self.shape(inner, place)?)),
+            Type::List(element) => Shape::List(Box::new(self.shape(element, location)?)),
+            Type::Option(inner) => Shape::Option(Box::new(self.shape(inner, location)?)),
             Type::Result(ok, err) => {
-                let ok = self.maybe(ok.as_deref(), &format!("{place}-ok"))?.map(Box::new);
-                let err = self.maybe(err.as_deref(), &format!("{place}-err"))?.map(Box::new);
+                let ok = self.maybe(ok.as_deref(), &format!("{location}-ok"))?.map(Box::new);
+                let err = self.maybe(err.as_deref(), &format!("{location}-err"))?.map(Box::new);
                 Shape::Result(ok, err)
             }
             Type::Tuple(types) => {
-                let why = tuple_problem(types.len());
-                ensure!(why.is_empty(), UnsupportedSnafu { function: place, why });
+                let reason = tuple_problem(types.len());
+                ensure!(reason.is_empty(), UnsupportedSnafu { function: location, reason });
                 let parts = types.iter().enumerate();
-                let parts = parts.map(|(at, ty)| self.shape(ty, &format!("{place}-part-{at}")));
+                let parts = parts.map(|(at, ty)| self.shape(ty, &format!("{location}-part-{at}")));
                 Shape::Tuple(parts.collect::<Result<_, _>>()?)
             }
             leaf => Shape::Leaf(leaf.clone()),
@@ -74,12 +78,16 @@ impl Reader {
     }
 
     /// Returns the definition of a type that needs a name in Rust, or `None` otherwise.
-    fn definition(&mut self, ty: &Type, place: &str) -> Result<Option<Definition>, ClientGenError> {
+    fn definition(
+        &mut self,
+        ty: &Type,
+        location: &str,
+    ) -> Result<Option<Definition>, ClientGenError> {
         Ok(Some(match ty {
             Type::Record(fields) => {
                 let mut parts = vec![];
                 for Field { name, ty } in fields {
-                    let shape = self.shape(ty, &format!("{place}-{name}"))?;
+                    let shape = self.shape(ty, &format!("{location}-{name}"))?;
                     parts.push(Part::field(name, None, Some(shape)));
                 }
                 Definition::Record(parts)
@@ -87,7 +95,7 @@ impl Reader {
             Type::Variant(cases) => {
                 let mut parts = vec![];
                 for (name, payload) in cases {
-                    let shape = self.maybe(payload.as_ref(), &format!("{place}-{name}"))?;
+                    let shape = self.maybe(payload.as_ref(), &format!("{location}-{name}"))?;
                     parts.push(Part::case(name, None, shape));
                 }
                 Definition::Variant(parts)

@@ -113,8 +113,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn unsupported<T>(&self, why: &'static str) -> Result<T, ClientGenError> {
-        UnsupportedSnafu { function: &self.function, why }.fail()
+    fn unsupported<T>(&self, reason: &'static str) -> Result<T, ClientGenError> {
+        UnsupportedSnafu { function: &self.function, reason }.fail()
     }
 
     fn function(&mut self, function: &wit_parser::Function) -> Result<(), ClientGenError> {
@@ -145,7 +145,7 @@ impl Reader<'_> {
         let at = self.module.functions.len();
         self.module.add_function(&function.name, prose, params, result);
         let mut signature = self.module.signature(&self.module.functions[at]);
-        signature.declare(&directives.join(" ")).or_else(|why| self.unsupported(why))?;
+        signature.declare(&directives.join(" ")).or_else(|reason| self.unsupported(reason))?;
         self.module.functions[at].routing = signature.routing;
         Ok(())
     }
@@ -227,8 +227,9 @@ impl Reader<'_> {
                 Shape::Result(ok, self.maybe(&result.err)?.map(Box::new))
             }
             TypeDefKind::Tuple(tuple) => {
-                let (function, why) = (&self.function, tuple_problem(tuple.types.len()));
-                ensure!(why.is_empty(), UnsupportedSnafu { function, why });
+                let function = &self.function;
+                let reason = tuple_problem(tuple.types.len());
+                ensure!(reason.is_empty(), UnsupportedSnafu { function, reason });
                 let parts = tuple.types.iter().map(|part| self.shape(part));
                 Shape::Tuple(parts.collect::<Result<_, _>>()?)
             }
@@ -258,8 +259,8 @@ impl Reader<'_> {
 
     fn named(&mut self, def: &TypeDef, definition: Definition) -> Result<Shape, ClientGenError> {
         let function = &self.function;
-        let why = "it uses an anonymous record, variant, enum or flags type";
-        let name = def.name.as_ref().context(UnsupportedSnafu { function, why })?;
+        let reason = "it uses an anonymous record, variant, enum or flags type";
+        let name = def.name.as_ref().context(UnsupportedSnafu { function, reason })?;
         let (_, _, parts) = definition.members();
         if parts.is_empty() && !matches!(definition, Definition::Alias(_)) {
             return self.unsupported("it uses an empty type");

@@ -18,7 +18,8 @@ pub(super) fn lock(name: &str, sdk: &str) -> String {
     let own: Vec<Package> = OWN.split(PACKAGE).skip(1).map(Package::read).collect();
     let find = |wanted: &str| {
         let mut words = wanted.split(' ');
-        let (name, version) = (words.next(), words.next());
+        let name = words.next();
+        let version = words.next();
         let is_it = |it: &&Package| {
             Some(it.name) == name && version.is_none_or(|version| version == it.version)
         };

@@ -54,7 +54,8 @@ pub(super) fn store(
     let mut stored = vec![];
     for write in writes {
         if let WriteOp::Set { key, expiry: Expiry::After(ttl_ms), .. } = &write {
-            let (due_ms, revision) = (time_ms.saturating_add(*ttl_ms), revision.get());
+            let due_ms = time_ms.saturating_add(*ttl_ms);
+            let revision = revision.get();
             stored.push(Deadline { due_ms, revision, ..Deadline::default() }.write(TTL, key)?);
         }
         stored.push(match TimerChange::of(&write) {
@@ -93,7 +94,8 @@ pub(super) fn next(
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter();
     let first = found.filter(|(_, it)| it.due_ms <= until_ms).min_by_key(|(_, it)| it.due_ms);
     let Some((name, mut deadline)) = first else { return Ok(None) };
-    let (name, time_ms) = (name?, deadline.due_ms.max(now_ms));
+    let name = name?;
+    let time_ms = deadline.due_ms.max(now_ms);
     let Some(function) = deadline.function.clone() else {
         let mut writes = vec![WriteOp::Delete { key: key_of(TTL, &name)? }];
         let record = model.get(&name)?.filter(|it| it.mod_revision.get() == deadline.revision);

@@ -105,19 +105,19 @@ impl Keys {
     }
 
     async fn record(&self, worker: &Worker<'_>, step: impl Future<Output = ()>) {
-        let begun = Instant::now();
+        let started = Instant::now();
         step.await;
         let status = match self.recorder.last(worker.number).map(|it| it.outcome) {
             Some(Outcome::Committed { .. }) => Status::Ok,
             Some(Outcome::Aborted) => Status::Failed,
             Some(Outcome::Unknown) | None => Status::Unknown,
         };
-        worker.record(begun, status);
+        worker.record(started, status);
     }
 
     async fn read_all(&self, site: &Site<'_>) -> bool {
-        let begun = Instant::now();
-        for process in (FINAL_READER..).take_while(|_| begun.elapsed() < PATIENCE) {
+        let started = Instant::now();
+        for process in (FINAL_READER..).take_while(|_| started.elapsed() < PATIENCE) {
             let client = site.shared.majority.clone();
             Workload::on(self.prefix, client, self.recorder.clone(), process, 0).read_all().await;
             let all = self.recorder.history().transactions;

@@ -15,10 +15,10 @@ pub async fn run(site: &Site<'_>) -> Result<Vec<Check>> {
     let mut workers = site.pair();
     let changes = try_join_all(workers.each_mut().map(change)).await?.concat();
     let filter = || TimerFilter { component: None, failed: false };
-    let (worker, begun) = (&workers[0], Instant::now());
+    let (worker, started) = (&workers[0], Instant::now());
     while let [timer] = &worker.complete(async |it| it.timers().list(filter(), 1).await).await?[..]
     {
-        if begun.elapsed() > PATIENCE {
+        if started.elapsed() > PATIENCE {
             return Err(format!("a timer did not fire: {timer:?}").into());
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -17,12 +17,12 @@ impl Acknowledgements {
         self.writes.push_back((Instant::now(), number));
     }
 
-    /// Checks a read that started at `begun` with maximum staleness `bound` and returned `number`.
+    /// Checks a read that started at `started` with maximum staleness `bound` and returned `number`.
     ///
     /// # Panics
     /// Panics if the value is too stale.
-    pub fn check(&self, begun: Instant, bound: Duration, number: u64) {
-        let is_due = |(at, _): &&(Instant, u64)| *at + bound < begun;
+    pub fn check(&self, started: Instant, bound: Duration, number: u64) {
+        let is_due = |(at, _): &&(Instant, u64)| *at + bound < started;
         let due = self.writes.iter().rev().find(is_due).map_or(0, |(_, number)| *number);
         assert!(number >= due, "staleness: read {number}, but {due} is older than {bound:?}");
     }

@@ -154,9 +154,12 @@ async fn follow(client: &Client, files: &Files, for_ms: u64) -> Result<(), Strin
 
 async fn check(client: Client, files: Files) {
     let mut for_ms = 2_000;
-    while let Err(why) = follow(&client, &files, for_ms).await {
+    while let Err(reason) = follow(&client, &files, for_ms).await {
         for_ms *= 2;
-        assert!(for_ms < 300_000, "backup: none completed although all faults are healed: {why}");
+        assert!(
+            for_ms < 300_000,
+            "backup: none completed although all faults are healed: {reason}"
+        );
     }
     let ranges = backup::ranges(&files).unwrap();
     let point = || {

@@ -52,12 +52,12 @@ async fn read(worker: Worker, writes: Writes) {
 
 async fn look(worker: &Worker, writes: &Writes) {
     let bound = Duration::from_millis([0, 100, 1_000][rand::random_range(0..3)]);
-    let begun = Instant::now();
+    let started = Instant::now();
     let Ok(read) = worker.client.get_many([KEY], ReadAt::Stale(bound)).await else { return };
     let found = read.records[0].as_ref().map_or(0, |record| {
         let text = String::from_utf8_lossy(record.value.as_bytes()).into_owned();
         text.parse().expect("a number was written")
     });
     worker.log(format_args!("stale {bound:?}: {found}"));
-    writes.lock().unwrap_or_else(PoisonError::into_inner).check(begun, bound, found);
+    writes.lock().unwrap_or_else(PoisonError::into_inner).check(started, bound, found);
 }

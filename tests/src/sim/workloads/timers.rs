@@ -37,9 +37,9 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
         Box::pin(async move {
             retry_until_ok(|| check_repeating(&client)).await;
             retry_until_ok(|| client.timers().cancel("probe", REPEATING)).await;
-            let begun = Instant::now();
+            let started = Instant::now();
             while retry_until_ok(|| repair(&client)).await > 0 {
-                assert!(begun.elapsed() < RUN_WAIT, "timers: a due timer did not fire");
+                assert!(started.elapsed() < RUN_WAIT, "timers: a due timer did not fire");
                 sleep(Duration::from_millis(200)).await;
             }
             let scan = || client.scan_all(KeyRange::prefix(PREFIX), Default::default());

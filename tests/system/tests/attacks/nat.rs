@@ -63,10 +63,10 @@ fn process_cluster_admits_only_a_node_that_is_connected_to_every_running_member(
     assert!(ready.contains("(node n4 at"), "{ready}");
     site.until("n1", "aspen cluster doctor", |advice| !advice.contains("cannot reach"));
     site.run("relay", "ip route add blackhole 198.18.0.2");
-    let begun = Instant::now();
+    let started = Instant::now();
     let is_reported = |problems: String| problems.contains("n2 and n4 cannot reach each other");
     while !site.try_run("n1", "aspen cluster doctor").is_err_and(is_reported) {
-        assert!(begun.elapsed() < PATIENCE);
+        assert!(started.elapsed() < PATIENCE);
     }
     site.run("relay", "ip route del blackhole 198.18.0.2");
     site.stop(2);
@@ -207,11 +207,11 @@ impl Site {
 
     /// Repeats a command until it succeeds with the expected output.
     fn until(&self, host: &str, line: &str, holds: impl Fn(&str) -> bool) {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             match self.try_run(host, line) {
                 Ok(printed) if holds(&printed) => return,
-                Ok(printed) | Err(printed) => assert!(begun.elapsed() < PATIENCE, "{printed}"),
+                Ok(printed) | Err(printed) => assert!(started.elapsed() < PATIENCE, "{printed}"),
             }
             std::thread::sleep(POLL_INTERVAL);
         }

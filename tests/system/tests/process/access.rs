@@ -52,9 +52,9 @@ fn process_principal_can_be_restricted_to_one_function() {
     denied(&["function", "stats", "bank"], "observe");
     denied(&["upload", path(&bank), "--name", "other"], "deploy:other");
     let own = with(&till, &["auth", "--json"]).1;
-    assert!(own.contains("till-1") && !own.contains("founder"), "{own}");
+    assert!(own.contains("till-1") && !own.contains("root"), "{own}");
 
-    assert_eq!(node.ok(&["auth", "who", "call:bank:balance"]), "founder\ntill-1");
+    assert_eq!(node.ok(&["auth", "who", "call:bank:balance"]), "root\ntill-1");
     node.ok(&["auth", "remove", "till-1"]);
     let (code, _, errors) = with(&till, &balance);
     assert!(
@@ -62,7 +62,7 @@ fn process_principal_can_be_restricted_to_one_function() {
         "{code} {errors}"
     );
     let log = node.ok(&["auth", "log"]);
-    assert!(log.ends_with("by founder: principal till-1 removed"), "{log}");
+    assert!(log.ends_with("by root: principal till-1 removed"), "{log}");
 }
 
 #[test]
@@ -163,12 +163,12 @@ fn process_disk_access_recovers_a_cluster_without_an_administrator() {
         assert_eq!(code, 0, "{args:?}: {errors}");
         output
     };
-    let own = run(&dir, &["auth", "remove", "founder"]);
+    let own = run(&dir, &["auth", "remove", "root"]);
     assert_eq!(own.0, 4, "there is no list yet: {own:?}");
     let admin = ok(&dir, &["auth", "add", "second", "--role", "admin"]);
-    let own = run(&dir, &["auth", "remove", "founder"]);
+    let own = run(&dir, &["auth", "remove", "root"]);
     assert!(own.0 == 1 && own.2.contains("another administrator must do so"), "{own:?}");
-    ok(Path::new(&admin), &["auth", "remove", "founder"]);
+    ok(Path::new(&admin), &["auth", "remove", "root"]);
     assert!(run(&dir, &["get", "a"]).0 != 0, "the directory's ticket is a stranger's");
     let busy = run(&dir, &["auth", "rescue", path(&dir)]);
     assert!(busy.0 == 1 && busy.2.contains("in use"), "{busy:?}");

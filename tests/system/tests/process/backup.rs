@@ -169,7 +169,7 @@ fn process_backup_stream_contains_records_and_settings() {
     assert!(ok(data, &["cluster", "retention"]).contains("7h"));
     ok(data, &["backup", &node.file("again")]);
     let manifest = std::fs::read_to_string(node.file("again/manifest.json")).unwrap();
-    assert!(manifest.contains("account/*") && manifest.contains("founder"), "{manifest}");
+    assert!(manifest.contains("account/*") && manifest.contains("root"), "{manifest}");
 }
 
 pub fn copy(from: &Path, to: &Path) {
@@ -370,10 +370,10 @@ fn kill_until_complete(dir: &Path, args: &[&str], is_complete: impl Fn() -> bool
 }
 
 /// Sends Ctrl-C to a slow backup as soon as it has started. Returns its stdout and stderr.
-fn interrupt(command: &mut Command, has_begun: impl Fn() -> bool) -> (String, String) {
+fn interrupt(command: &mut Command, has_started: impl Fn() -> bool) -> (String, String) {
     command.args(["--rate", "64KiB"]).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = command.spawn().unwrap();
-    while !has_begun() && process.try_wait().unwrap().is_none() {
+    while !has_started() && process.try_wait().unwrap().is_none() {
         std::thread::sleep(Duration::from_millis(1));
     }
     Command::new("kill").args(["-INT", &process.id().to_string()]).status().unwrap();

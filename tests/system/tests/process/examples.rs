@@ -159,7 +159,7 @@ fn process_typescript_function_behaves_the_same_in_tests_and_on_a_node() {
         assert!(returned == result || refused.contains(&result), "{step}: {returned} {refused}");
     }
     assert_eq!(aspen(&["auth", "role", "reader", "read"]).0, Some(0));
-    assert_eq!(call(&["tour", "t", "0"]).1, "founder admin");
+    assert_eq!(call(&["tour", "t", "0"]).1, "root admin");
     assert_eq!(aspen(&["put", "t", "x"]).0, Some(0));
     let (_, _, fault) = aspen(&["call", "ts", "add", "t", "5"]);
     assert!(fault.contains("app.ts:5: RangeError: value is not 8 bytes long"), "{fault}");

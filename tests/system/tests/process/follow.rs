@@ -322,10 +322,10 @@ fn process_continuous_backup_rejects_restore_points_it_does_not_cover() {
 
 /// Mixes the files of two clusters' continuous backups, and renumbers a segment.
 fn refuses_foreign_files(backup: &Path, other: &Node) {
-    let begun = backup.with_file_name("begun");
-    copy(&backup.join("base-1"), &begun);
-    std::fs::rename(begun.join("manifest.json"), begun.join("begun.json")).unwrap();
-    refused(&other.dir, &["backup", path(&begun)], "a backup of a different cluster");
+    let started = backup.with_file_name("begun");
+    copy(&backup.join("base-1"), &started);
+    std::fs::rename(started.join("manifest.json"), started.join("begun.json")).unwrap();
+    refused(&other.dir, &["backup", path(&started)], "a backup of a different cluster");
 
     // Every restore reads the newest segment.
     let name = |number: u64| format!("changes/segment-{number}.json");

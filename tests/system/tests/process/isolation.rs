@@ -57,9 +57,9 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
     assert!([&old, &new].iter().all(|ticket| with(ticket, "get code").0 == 0));
     node.does("auth rotate ada --finish");
     assert_eq!((with(&old, "get code").0, with(&new, "get code").0), (9, 0));
-    node.fails("auth rotate founder --overlap 0s", 1, "cannot revoke your own permissions");
-    let initial_admin = node.does("auth rotate founder");
-    assert_eq!(with(&initial_admin, "auth rotate founder --finish").0, 0);
+    node.fails("auth rotate root --overlap 0s", 1, "cannot revoke your own permissions");
+    let initial_admin = node.does("auth rotate root");
+    assert_eq!(with(&initial_admin, "auth rotate root --finish").0, 0);
     assert_eq!(node.run(&["get", "code"]).0, 9, "the first ticket is revoked");
 
     assert!(with(&new, "auth holdings").2.contains("permission admin"));
@@ -71,9 +71,9 @@ fn process_rotation_and_release_keep_the_name_of_a_principal() {
     assert!(with(&initial_admin, "auth release ada").2.contains("1 leases remain"));
     assert_eq!(with(&initial_admin, "get code").0, 0);
     assert!(with(&initial_admin, "auth release ada --leases").1.ends_with("1 leases"));
-    let begun = Instant::now();
+    let started = Instant::now();
     while with(&initial_admin, "get code").0 != 4 {
-        assert!(begun.elapsed() < Duration::from_secs(60), "the key stays");
+        assert!(started.elapsed() < Duration::from_secs(60), "the key stays");
     }
 }
 
@@ -119,13 +119,13 @@ fn process_restore_keeps_the_owners_of_leases_and_the_scope_of_deployers() {
 
 /// Waits until the named timer has failed, and returns its run count.
 fn wait_until_failed(ticket: &str, name: &str) -> Json {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         let found = timer(ticket, name);
         if found["state"] == "failed" {
             return found["runs"].clone();
         }
-        assert!(begun.elapsed() < Duration::from_secs(60), "it still runs: {found}");
+        assert!(started.elapsed() < Duration::from_secs(60), "it still runs: {found}");
     }
 }
 
@@ -157,11 +157,11 @@ fn process_timer_from_before_the_access_list_fails_with_its_author() {
     node.does("function timer set bank early touch --every 1s");
     node.does("function timer set bank late touch --in 5h");
     let ada = node.does("auth add ada --role admin");
-    assert_eq!(with(&ada, "auth remove founder").0, 0);
+    assert_eq!(with(&ada, "auth remove root").0, 0);
     let runs = wait_until_failed(&ada, "early");
     assert_eq!(with(&ada, "function timer retry bank").1, "retrying timer early");
     assert_eq!(wait_until_failed(&ada, "early"), runs);
-    // The restored cluster has a new principal that is also named `founder`.
+    // The restored cluster has a new principal that is also named `root`.
     assert_eq!(with(&ada, &format!("backup {}", node.file("backup"))).0, 0);
     let restored = Node::restore(&node.file("backup"));
     assert_eq!(timer(restored.dir.to_str().unwrap(), "late")["state"], "paused");
@@ -201,18 +201,15 @@ fn process_restore_warns_if_the_first_administrator_regains_access() {
     let node = Node::start(1);
     node.does("auth role reader read");
     let ada = node.does("auth add ada --role admin");
-    let changes = [
-        "change founder --role reader",
-        "change founder --role admin --expires 1h",
-        "remove founder",
-    ];
+    let changes =
+        ["change root --role reader", "change root --role admin --expires 1h", "remove root"];
     for (number, change) in changes.iter().enumerate() {
         let [backup, data] = ["backup", "data"].map(|it| node.file(&format!("{it}{number}")));
         assert_eq!(with(&ada, &format!("auth {change}")).0, 0);
         assert_eq!(with(&ada, &format!("backup {backup}")).0, 0);
         let (code, _, report) =
             node.run(&["backup", "restore", &backup, "--data", &data, "--json"]);
-        assert!(code == 0 && report.contains("`founder` was removed or restricted"), "{report}");
+        assert!(code == 0 && report.contains("`root` was removed or restricted"), "{report}");
     }
 }
 

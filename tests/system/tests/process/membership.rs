@@ -113,10 +113,10 @@ fn process_cluster_with_dead_shards_serves_stale_reads_and_its_other_shards() {
             put = client.put(key(healthy), "v") => put.unwrap(),
         }
     });
-    let begun = Instant::now();
+    let started = Instant::now();
     for _ in 0..3 {
         let keys = ok(first, &["scan", "k", "--stale", "any", "--limit", "0", "--keys-only"]);
-        assert_eq!(keys.lines().count(), 20, "after {:?}", begun.elapsed());
+        assert_eq!(keys.lines().count(), 20, "after {:?}", started.elapsed());
     }
     let file = root.path().join("checks.prom");
     assert_eq!(run(first, &["status", "--metrics-file", path(&file)]).0, 1);

@@ -72,7 +72,7 @@ fn process_metrics_are_accepted_by_production_tools() {
          end=\"returned\"} 1",
         "aspen_function_fuel_total{node=\"1\",component=\"bank\",function=\"open\"}",
         "aspen_watch_lag_seconds_count{node=\"1\"} 1",
-        "aspen_principal_requests_total{node=\"1\",principal=\"founder\"}",
+        "aspen_principal_requests_total{node=\"1\",principal=\"root\"}",
     ] {
         assert!(text.contains(line), "{line} in {text}");
     }

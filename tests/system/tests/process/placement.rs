@@ -100,9 +100,9 @@ fn process_invalid_placement_is_rejected_with_a_reason() {
     let dir = directory.path().join("n1");
     let init = ["node", "--data", path(&dir), "--init", "--shards", "4"];
     let _server = Server::start(&init);
-    let refused = |args: &[&str], code: i32, why: &str| {
+    let refused = |args: &[&str], code: i32, reason: &str| {
         let (ended, output, errors) = run(&dir, &[&["cluster"], args].concat());
-        assert_eq!((ended, &output[..], &errors[..]), (code, "", why), "{args:?}");
+        assert_eq!((ended, &output[..], &errors[..]), (code, "", reason), "{args:?}");
     };
     refused(&["remove-node", "9"], 4, "aspen: not found: node n9");
     refused(&["move", "9", "--to", "1"], 4, "aspen: not found: shard s9");

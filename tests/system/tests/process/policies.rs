@@ -229,7 +229,7 @@ fn process_audit_log_records_each_change_once_and_counts_denials() {
     for (event, wanted) in changes.iter().zip(wanted) {
         assert!(event["what"].as_str().unwrap().starts_with(wanted), "{event}");
     }
-    assert_eq!((&changes[5]["by"], &changes[5]["from"]), (&json!("founder"), &json!("127.0.0.1")));
+    assert_eq!((&changes[5]["by"], &changes[5]["from"]), (&json!("root"), &json!("127.0.0.1")));
     assert_eq!(node.run(&["auth", "audit", "--follow", "--timeout", "5s"]).0, 0);
     let deploys = events("deploy");
     assert!(deploys.len() == 1 && deploys[0].to_string().contains("alias who points to sha256:"));
@@ -238,9 +238,9 @@ fn process_audit_log_records_each_change_once_and_counts_denials() {
     node.does(&long);
     node.does(&format!("{long} admin"));
     assert_eq!(events("change").len(), wanted.len() + 2);
-    let begun = Instant::now();
+    let started = Instant::now();
     while events("unauthenticated").is_empty() {
-        assert!(begun.elapsed() < Duration::from_secs(90), "no stranger is recorded");
+        assert!(started.elapsed() < Duration::from_secs(90), "no stranger is recorded");
     }
     let denials = events("denial").into_iter();
     let denials =

@@ -152,7 +152,7 @@ fn process_recovery_needs_no_change_log_and_runs_no_timer() {
     servers.remove(0).kill();
     // The timer is overdue during every later attempt, but all attempts must still recover the
     // same state.
-    let begun = Instant::now();
+    let started = Instant::now();
     let manifest = || {
         let (code, _, report) = run(dir, &["backup", "from-node", path(dir), path(&backup)]);
         assert!(code == 0 && report.contains("no acknowledged write is lost"), "{report}");
@@ -161,7 +161,7 @@ fn process_recovery_needs_no_change_log_and_runs_no_timer() {
         manifest
     };
     let first = manifest();
-    while begun.elapsed() < Duration::from_millis(1_500) {
+    while started.elapsed() < Duration::from_millis(1_500) {
         assert_eq!(manifest(), first);
     }
     ok(dir, &["backup", "from-node", path(dir), path(&backup)]);

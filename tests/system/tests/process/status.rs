@@ -36,9 +36,9 @@ fn process_status_lists_problems_and_remedies_first() {
     assert!(leaders.len() == 2 && leaders.iter().all(|it| ["n1", "n2"].contains(it)), "{text}");
     // Regression test: half of the commands waited a second on exit for an unreachable node.
     let mut times = [(); 10].map(|()| {
-        let begun = Instant::now();
+        let started = Instant::now();
         assert_eq!(run(first, &["put", "k", "v"]).0, 0);
-        begun.elapsed()
+        started.elapsed()
     });
     times.sort();
     assert!(times[7] < Duration::from_secs(1), "{times:?}");

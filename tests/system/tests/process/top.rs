@@ -50,13 +50,13 @@ impl Terminal {
             let mut both = seen.chars().zip(wanted.chars());
             seen.len() == wanted.len() && both.all(|(seen, wanted)| [seen, '?'].contains(&wanted))
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             let screen = self.tmux(&["capture-pane", "-p"]);
             if screen.lines().count() == 24 && screen.lines().skip(6).zip(wanted).all(is_like) {
                 return;
             }
-            assert!(begun.elapsed() < Duration::from_secs(60), "{wanted:#?} in\n{screen}");
+            assert!(started.elapsed() < Duration::from_secs(60), "{wanted:#?} in\n{screen}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }

@@ -174,9 +174,9 @@ async fn cluster_cross_shard_retries_are_idempotent() {
     // Measure the latency, so that the test works on any machine.
     let mut took = vec![];
     for _ in 0..15 {
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         client.commit(command()).await.unwrap();
-        took.push(begun.elapsed());
+        took.push(started.elapsed());
     }
     took.sort();
     // A client with a shorter timeout retries with the same request id.
@@ -213,9 +213,9 @@ async fn cluster_cross_shard_call_behaves_like_a_single_shard_call() {
     let foreign = client.call("bank", "transfer", home(&a), &args(&a, &b, 1)).await.unwrap_err();
     let Some(GuestFault::WrongShard { key, .. }) = foreign.fault() else { panic!("{foreign}") };
     assert_eq!(key.to_string(), home(&b));
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     let done = call("transfer", &c, &args(&a, &b, 30)).await.unwrap();
-    let lone_call = begun.elapsed();
+    let lone_call = started.elapsed();
     assert_eq!(done.writes, 2, "whoever coordinates: its shard need not be touched");
     let poor = call("transfer", &a, &args(&a, &b, 71)).await.unwrap_err();
     assert!(poor.kind() == ErrorKind::FunctionError, "{poor}");

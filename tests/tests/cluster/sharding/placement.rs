@@ -196,12 +196,12 @@ async fn placement_drains_a_removed_node_and_fills_a_new_one() {
     let info = gone.expect("it goes").unwrap();
     assert!(info.placement.shards.iter().all(|shard| shard.now.len() == 3), "{info:?}");
     let leaver = cluster.servers[1].as_ref().unwrap().node().clone();
-    let heard = async {
+    let last_contact = async {
         while leaver.map().epoch < info.epoch {
             pause().await;
         }
     };
-    tokio::time::timeout(PATIENCE, heard).await.expect("who leaves hears so");
+    tokio::time::timeout(PATIENCE, last_contact).await.expect("who leaves hears so");
     cluster.stop_node(1).await;
     let any = ([127, 0, 0, 1], 0).into();
     let ticket: Ticket = cluster.ticket().parse().unwrap();
@@ -312,18 +312,18 @@ async fn placement_request_with_a_stale_map_gets_the_new_map() {
 }
 
 /// Sends requests to a new single-node cluster, as an administrator.
-async fn answers(requests: impl IntoIterator<Item = Request>) -> Vec<Response> {
+async fn responses(requests: impl IntoIterator<Item = Request>) -> Vec<Response> {
     let directory = tempfile::tempdir().unwrap();
     let store = aspen_node::open(directory.path()).await.unwrap();
     let own: PeerAddr = store.node().map().placement.address(id(1)).unwrap().parse().unwrap();
-    let (handler, mut answers) = (NodeHandler(store.node().clone()), vec![]);
+    let (handler, mut responses) = (NodeHandler(store.node().clone()), vec![]);
     for request in requests {
-        answers.push(from_node(
+        responses.push(from_node(
             &handler.handle(own.id.into(), Purpose::Client, to_node(&request)).await,
         ));
     }
     store.close().await;
-    answers
+    responses
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -338,8 +338,8 @@ async fn placement_rejects_a_node_with_an_older_binary() {
             unreached: vec![],
         },
     ];
-    for answer in answers(older).await {
-        assert!(format!("{answer:?}").contains("upgrade Aspen on this node"), "{answer:?}");
+    for response in responses(older).await {
+        assert!(format!("{response:?}").contains("upgrade Aspen on this node"), "{response:?}");
     }
 }
 
@@ -367,10 +367,10 @@ async fn placement_map_cannot_be_read_through_the_audit_range() {
     let wider = [KeyRange::all(), to(None), to(Some("_aspen/z")), to(Some("_"))];
     let condition = Read::key(PLACEMENT_KEY.try_into().unwrap(), Expectation::Absent);
     let requests = wider.map(|range| scan(range, vec![])).into_iter();
-    for answer in
-        answers(requests.chain([scan(KeyRange::prefix(AUDIT_PREFIX), vec![condition])])).await
+    for response in
+        responses(requests.chain([scan(KeyRange::prefix(AUDIT_PREFIX), vec![condition])])).await
     {
-        assert!(matches!(answer, Response::Error(ErrorReply::Invalid { .. })), "{answer:?}");
+        assert!(matches!(response, Response::Error(ErrorReply::Invalid { .. })), "{response:?}");
     }
 }
 

@@ -7,7 +7,7 @@ use aspen_client::{Client, Holdings, Owner};
 use serde_json::{Map, Value as Json, json};
 
 use super::reports::full_list;
-use crate::commands::connect::answers;
+use crate::commands::connect::responses;
 use crate::commands::values::name;
 use crate::failure::Failure;
 use crate::print::{Table, print_json, print_line};
@@ -55,7 +55,7 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
             [sessions, session_bytes, leases, timers, names, uploads, prepares, views, 0],
         );
     }
-    let usage = answers(client.admin().usage().await)?
+    let usage = responses(client.admin().usage().await)?
         .into_iter()
         .flat_map(|(_, it)| it.unwrap_or_default());
     for used in usage.filter(|used| used.connections > 0) {
@@ -97,8 +97,10 @@ pub async fn release(
     }
     client.admin().release(owner, leases).await?;
     let sum = |field: fn(&Holdings) -> u64| held.iter().map(field).sum::<u64>();
-    let (sessions, views) = (sum(|it| it.sessions), sum(|it| it.views));
-    let (timers, uploads) = (sum(|it| it.timers), sum(|it| it.uploads));
+    let sessions = sum(|it| it.sessions);
+    let views = sum(|it| it.views);
+    let timers = sum(|it| it.timers);
+    let uploads = sum(|it| it.uploads);
     let (ended, kept) = if leases { (sum(|it| it.leases), 0) } else { (0, sum(|it| it.leases)) };
     if as_json {
         let released = json!({

@@ -48,8 +48,8 @@ pub fn rescue(data: &Path) -> Result<String, Failure> {
         DirectoryError::InUse { .. } => Failure::other(format!("{error}: stop the node first")),
         error => Failure::other(error),
     })?;
-    let (mut identity, secret) =
-        (directory.identity().map_err(Failure::other)?, Secret::generate());
+    let mut identity = directory.identity().map_err(Failure::other)?;
+    let secret = Secret::generate();
     identity.rescuer = Some(secret.public());
     directory.save(&identity).map_err(Failure::other)?;
     eprintln!("start the node now; this ticket grants administrator access until the next restart");

@@ -9,7 +9,7 @@ use aspen_core::ids::{Name, Timestamp};
 use aspen_protocol::{BudgetUsage, ErrorReply};
 use serde_json::{Value as Json, json};
 
-use crate::commands::connect::answers;
+use crate::commands::connect::responses;
 use crate::commands::quota;
 use crate::commands::values::now;
 use crate::failure::Failure;
@@ -88,7 +88,7 @@ pub async fn who(client: &Client, permission: &Permission, as_json: bool) -> Res
 pub async fn usage(client: &Client, as_json: bool) -> Result<(), Failure> {
     let (_, list) = client.admin().access().await?;
     let mut all: BTreeMap<String, [u64; 4]> = BTreeMap::new();
-    for (node, used) in answers(client.admin().usage().await)? {
+    for (node, used) in responses(client.admin().usage().await)? {
         match used {
             Err(error) => eprintln!("aspen: warning: {} is unreachable: {error}", node.addr),
             Ok(used) => used.iter().for_each(|used| {

@@ -115,7 +115,9 @@ impl<R: BufRead> Reader<R> {
 
     /// Splits the current record, and reads more lines while a quoted cell is open.
     fn cells(&mut self) -> Result<Result<Cells, String>, String> {
-        let (mut cells, mut cell, mut state) = (vec![], vec![], State::Start);
+        let mut cells = vec![];
+        let mut cell = vec![];
+        let mut state = State::Start;
         let mut is_valid = true;
         for at in 0.. {
             if at == self.text.len() && state == State::Quoted && !self.append_line()? {

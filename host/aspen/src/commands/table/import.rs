@@ -68,7 +68,8 @@ struct Progress {
 /// Writes the valid rows and reports the others.
 pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
     let Import { table, file, csv, json, .. } = options;
-    let (input, table) = (open(file)?, descriptor(client, table, ReadAt::Latest).await?);
+    let input = open(file)?;
+    let table = descriptor(client, table, ReadAt::Latest).await?;
     let is_csv = *csv || file.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"));
     let (sender, mut batches) = mpsc::channel(1);
     // A read from standard input may block indefinitely, and must not delay Ctrl-C.
@@ -103,7 +104,8 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
 /// Sends all rows that precede the end of the input or an error.
 fn send_all(mut reader: Reader<impl BufRead>, sender: &mpsc::Sender<Batch>) -> Result<(), String> {
     let send = |batch| sender.blocking_send(Ok(batch)).map_err(|error| error.to_string());
-    let (mut batch, mut bytes) = (vec![], 0);
+    let mut batch = vec![];
+    let mut bytes = 0;
     loop {
         let entry = match reader.read() {
             Ok(Some(entry)) => entry,
@@ -124,7 +126,9 @@ async fn write(
     batch: Vec<Entry>,
     progress: &mut Progress,
 ) -> Result<(), Failure> {
-    let (mut lines, mut rows, mut rejections) = (vec![], vec![], vec![]);
+    let mut lines = vec![];
+    let mut rows = vec![];
+    let mut rejections = vec![];
     for Entry { line, row, .. } in batch {
         match row {
             Ok(row) => {

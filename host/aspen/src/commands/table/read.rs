@@ -101,7 +101,9 @@ pub async fn descriptor(client: &Client, name: &str, at: ReadAt) -> Result<Descr
 
 /// Streams rows until the limit is reached, the range ends or the output is closed.
 pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
-    let (name, limit, at) = (&options.table, options.limit, options.at.unwrap_or_default());
+    let name = &options.table;
+    let limit = options.limit;
+    let at = options.at.unwrap_or_default();
     let table = descriptor(client, name, at).await?;
     let mut query = query(&table, options)?;
     let index = options.index.as_ref().and_then(|name| table.index(name));

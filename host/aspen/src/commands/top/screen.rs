@@ -45,9 +45,11 @@ impl Screen {
     /// Handles a key press.
     pub fn press(&mut self, key: KeyCode, summary: Option<&Summary>) {
         let Some(summary) = summary.filter(|summary| !summary.tables.is_empty()) else { return };
-        let (tables, table) = (summary.tables.len(), &summary.tables[self.table]);
+        let tables = summary.tables.len();
+        let table = &summary.tables[self.table];
         let rows = self.rows(table);
-        let (columns, last) = (table.columns.len(), rows.len().saturating_sub(1));
+        let columns = table.columns.len();
+        let last = rows.len().saturating_sub(1);
         match key {
             KeyCode::Tab => {
                 *self = Screen { table: (self.table + 1) % tables, ..Screen::default() }
@@ -115,7 +117,7 @@ impl Screen {
         let is_name = |at: usize| {
             table.rows.iter().all(|row| row.get(at).is_none_or(|cell| cell.number.is_none()))
         };
-        let place = |at: usize, text: Span<'a>| {
+        let align = |at: usize, text: Span<'a>| {
             if is_name(at) && !table.rows.is_empty() {
                 Line::from(text)
             } else {
@@ -124,10 +126,10 @@ impl Screen {
         };
         let head = table.columns.iter().enumerate().map(|(at, name)| {
             let name = Span::from(*name);
-            place(at, if at == self.column { name.underlined() } else { name })
+            align(at, if at == self.column { name.underlined() } else { name })
         });
         let row = |row: &&'a Vec<Cell>| {
-            Row::new(row.iter().enumerate().map(|(at, cell)| place(at, Span::from(&*cell.text))))
+            Row::new(row.iter().enumerate().map(|(at, cell)| align(at, Span::from(&*cell.text))))
         };
         let width = |at: usize| {
             let cells = table.rows.iter().filter_map(|row| row.get(at));
@@ -202,7 +204,8 @@ mod tests {
 
     #[test]
     fn screen_shows_the_chosen_table_in_the_chosen_order() {
-        let (summary, mut screen) = (summary(), Screen::default());
+        let summary = summary();
+        let mut screen = Screen::default();
         let head = "\
 cluster is healthy: nodes 2, shards 1
 

@@ -137,7 +137,8 @@ fn replicas(sample: &Sample) -> Table {
             _ if replica.leader == Some(node) => "leader".into(),
             _ => "follower".into(),
         };
-        let (applied, last) = (replica.applied.get(), replica.last.get());
+        let applied = replica.applied.get();
+        let last = replica.last.get();
         let counts = [replica.term, applied, last.saturating_sub(applied), replica.keys];
         let names = [Cell::text(node), Cell::text(replica.shard)].into_iter();
         names
@@ -159,7 +160,8 @@ fn log(sample: &Sample) -> Table {
             CallEndKind::Faulted(fault) => Some(format!("fault: {fault}")),
             _ => None,
         };
-        let (at, function) = (time(record.time), format!("{}:{}", record.named, record.function));
+        let at = time(record.time);
+        let function = format!("{}:{}", record.named, record.function);
         let of_day = at.split_once('T').map_or(&*at, |(_, of_day)| of_day);
         let row = |line: &String| {
             [of_day, &function, &line.replace(char::is_control, " ")].map(Cell::text).to_vec()
@@ -176,7 +178,8 @@ fn status(node: &NodeMetrics) -> NodeStatus {
         .iter()
         .position(|it| it.shard == ShardId::SYSTEM)
         .map(|at| Box::new(shards.remove(at)));
-    let (clock_ahead_ms, is_log_full) = (node.clock_ahead_ms, node.disk.log > node.disk.log_max);
+    let clock_ahead_ms = node.clock_ahead_ms;
+    let is_log_full = node.disk.log > node.disk.log_max;
     NodeStatus {
         node: node.node,
         timing: Box::new(node.timing.clone()),
@@ -245,8 +248,8 @@ impl Change<'_> {
                 responses.for_each(|it| all.add(&it.micros));
                 all
             };
-            let (requests, commits) =
-                (self.counted(node, served), self.counted(node, |node| node.log_commits.clone()));
+            let requests = self.counted(node, served);
+            let commits = self.counted(node, |node| node.log_commits.clone());
             vec![
                 Cell::text(node.node),
                 Cell::count(node.replicas.iter().filter(leads).count()),

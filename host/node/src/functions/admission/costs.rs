@@ -57,7 +57,8 @@ impl Costs {
             of.iter().map(move |(function, cost)| (cost.used, component, function))
         });
         let Some((_, component, function)) = all.min() else { return };
-        let (component, function) = (component.clone(), function.clone());
+        let component = component.clone();
+        let function = function.clone();
         if let Some(of) = self.functions.get_mut(&component) {
             of.remove(&function);
             if of.is_empty() {

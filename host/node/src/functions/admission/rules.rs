@@ -135,11 +135,12 @@ impl Rules {
         self.callers.insert(call.caller, (round, waiting + 1));
         self.held.add(call.owner, 1);
         self.numbers += 1;
-        let place = (round, self.numbers);
-        let (component, function) = (call.component.clone(), call.function.to_string());
+        let position = (round, self.numbers);
+        let component = call.component.clone();
+        let function = call.function.to_string();
         let Arrival { caller, owner, executor, .. } = *call;
-        self.waiting.insert(place, WaitingCall { caller, owner, executor, component, function });
-        Admission::Waits(place)
+        self.waiting.insert(position, WaitingCall { caller, owner, executor, component, function });
+        Admission::Waits(position)
     }
 
     /// Admits a call if its function is light. Otherwise has no effect.
@@ -161,19 +162,19 @@ impl Rules {
     pub fn admit(&mut self, now: Instant) -> Vec<(QueuePosition, Option<Executor>)> {
         let mut admitted = vec![];
         let places: Vec<QueuePosition> = self.waiting.keys().copied().collect();
-        for place in places {
-            let WaitingCall { executor, component, function, .. } = &self.waiting[&place];
+        for position in places {
+            let WaitingCall { executor, component, function, .. } = &self.waiting[&position];
             let executor = *executor;
             if self.costs.is_light(component, function) {
                 self.record_other_work(now, executor);
-                admitted.push((place, None));
+                admitted.push((position, None));
             } else if self.try_enter(now, executor) {
-                self.round = self.round.max(place.0);
-                admitted.push((place, Some(executor)));
+                self.round = self.round.max(position.0);
+                admitted.push((position, Some(executor)));
             } else {
                 continue;
             }
-            self.cancel(place);
+            self.cancel(position);
         }
         admitted
     }
@@ -186,8 +187,10 @@ impl Rules {
     }
 
     /// Dequeues a call because it was admitted or its client disconnected.
-    pub fn cancel(&mut self, place: QueuePosition) {
-        let Some(WaitingCall { caller, owner, .. }) = self.waiting.remove(&place) else { return };
+    pub fn cancel(&mut self, position: QueuePosition) {
+        let Some(WaitingCall { caller, owner, .. }) = self.waiting.remove(&position) else {
+            return;
+        };
         self.held.remove(owner, 1);
         if let Some((_, waiting)) = self.callers.get_mut(&caller) {
             *waiting -= 1;

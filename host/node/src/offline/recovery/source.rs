@@ -75,7 +75,8 @@ impl RecoverySource {
     pub async fn log_ends(&self) -> Result<Vec<LogEnd>, NodeError> {
         let mut ends = vec![];
         for shard in (0..self.identity.shards).map(ShardId::new) {
-            let (mut log, mut time) = (self.log.shard(shard), None);
+            let mut log = self.log.shard(shard);
+            let mut time = None;
             let last = log.last().map(|last| (last.leader_id.term, last.index));
             let first = last.map_or(0, |(_, index)| index.saturating_sub(READ_ENTRIES - 1));
             let read = for_each_entry(&mut log, first, |entry| {
@@ -153,7 +154,8 @@ fn copy_files(from: &Path, to: &Path) -> Result<(), DirectoryError> {
     std::fs::create_dir_all(to).context(IoSnafu { what: "create", path: to })?;
     for file in from.read_dir().context(IoSnafu { what: "read", path: from })? {
         let file = file.context(IoSnafu { what: "read", path: from })?;
-        let (path, copy) = (file.path(), to.join(file.file_name()));
+        let path = file.path();
+        let copy = to.join(file.file_name());
         let is_skipped = ["lock", "node.key", "ticket"].iter().any(|it| file.file_name() == *it);
         if is_skipped || !path.is_file() {
             continue;

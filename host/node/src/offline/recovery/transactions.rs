@@ -67,7 +67,8 @@ pub(super) async fn resolve(
     shards: &mut [RecoveredShard],
     functions: &dyn Functions,
 ) -> io::Result<Vec<InDoubtTransaction>> {
-    let (mut prepares, mut extents) = (vec![], BTreeMap::new());
+    let mut prepares = vec![];
+    let mut extents = BTreeMap::new();
     for (at, RecoveredShard { shard, time, is_complete, state, .. }) in shards.iter().enumerate() {
         let prepared = state.resident().locks.all_prepared();
         prepares.extend(prepared.map(|(txn, prepare)| (at, *txn, prepare.prepare_id)));
@@ -102,9 +103,12 @@ pub(super) async fn resolve(
         }
         let known = known.filter(|_| !is_injected(Bug::AbortOnRecovery));
         let finish = known.unwrap_or_else(|| Decision::Abort.finish(txn, shard, prepare_id));
-        let (stamp, command) = (shards[at].time, Command::Finish(finish));
-        let (seed, caller) = (Default::default(), Caller::LOCAL);
-        let (request, layout) = (None, shards[at].state.header().router.layout());
+        let stamp = shards[at].time;
+        let command = Command::Finish(finish);
+        let seed = Default::default();
+        let caller = Caller::LOCAL;
+        let request = None;
+        let layout = shards[at].state.header().router.layout();
         let entry =
             Entry { stamp, seed, caller, tenant: None, claim: None, request, command, layout };
         shards[at].state.apply_own(functions, &entry)?;
@@ -138,7 +142,8 @@ impl Evidence {
             Command::Finish(finish @ Finish { txn, branch: Some(_), time: Some(time), .. }) => {
                 let Extent { time: reached, is_complete, .. } = extent(txn.coordinator);
                 if !is_complete && reached < time && !pending.contains(&(txn, txn.coordinator)) {
-                    let (shard, kind) = (txn.coordinator, InDoubtKind::Partial);
+                    let shard = txn.coordinator;
+                    let kind = InDoubtKind::Partial;
                     self.doubts.insert(InDoubtTransaction { txn, shard, kind });
                 }
                 if is_pending(&txn) {

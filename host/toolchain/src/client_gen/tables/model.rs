@@ -62,21 +62,21 @@ impl<'a> Model<'a> {
         self.types.iter().find(|(_, named)| *named == ty).map(|(name, _)| name.clone())
     }
 
-    fn add(&mut self, ty: &'a Type, place: &str, scope: &mut Scope) {
+    fn add(&mut self, ty: &'a Type, location: &str, scope: &mut Scope) {
         match ty {
-            Type::Option(ty) | Type::List(ty) | Type::Map(ty) => self.add(ty, place, scope),
+            Type::Option(ty) | Type::List(ty) | Type::Map(ty) => self.add(ty, location, scope),
             Type::Tuple(types) => {
                 for (at, ty) in types.iter().enumerate() {
-                    self.add(ty, &format!("{place}-part-{at}"), scope);
+                    self.add(ty, &format!("{location}-part-{at}"), scope);
                 }
             }
             Type::Record(_) | Type::Enum(_) | Type::Variant(_) if self.name(ty).is_none() => {
                 for (name, member) in members(ty) {
                     if let Some(member) = member {
-                        self.add(member, &format!("{place}-{name}"), scope);
+                        self.add(member, &format!("{location}-{name}"), scope);
                     }
                 }
-                self.types.push((scope.take(camel(&identifier(place))), ty));
+                self.types.push((scope.take(camel(&identifier(location))), ty));
             }
             _ => {}
         }

@@ -78,7 +78,8 @@ impl Class<'_> {
     fn write(&self) -> String {
         let Table { schema, row, client, async_client } = self.table;
         let class = if self.is_async { async_client } else { client };
-        let (name, prefix) = (&schema.name, self.prefix());
+        let name = &schema.name;
+        let prefix = self.prefix();
         let mut out = format!(
             r#"
 
@@ -104,7 +105,8 @@ class {class}:
     }
 
     fn method(&self, name: &str, verb: Verb, index: Option<&Index>) -> String {
-        let (row, prefix) = (&self.table.row, self.prefix());
+        let row = &self.table.row;
+        let prefix = self.prefix();
         let scan = ["limit: int | None = None", "reverse: bool = False", AT];
         let watch = ["start: aspen.WatchFrom = None"];
         let (target, options, returns): (_, &[&str], _) = match verb {
@@ -119,7 +121,9 @@ class {class}:
             Verb::Scan | Verb::Total => self.table.summary(index),
         };
         let names: Vec<&str> = options.iter().filter_map(|it| it.split(':').next()).collect();
-        let (mut scope, mut params, mut args) = (Scope::new(&names), vec!["self".into()], vec![]);
+        let mut scope = Scope::new(&names);
+        let mut params = vec!["self".into()];
+        let mut args = vec![];
         for (at, field) in self.table.ordering(index).into_iter().enumerate() {
             let name = scope.take(snake(&identifier(&field.name), &["self"]));
             let ty = reference(self.model, field.ty.required());

@@ -48,8 +48,8 @@ fn client(model: &Model<'_>, table: &Table<'_>) -> String {
         if is_plain { format!("r#\"{line}\"#") } else { format!("{line:?}") }
     };
     let lines: Vec<String> = table.declaration().iter().map(literal).collect();
-    let (name, declaration) =
-        (&schema.name, wrapped("        let schema = concat!(", &lines, ");"));
+    let name = &schema.name;
+    let declaration = wrapped("        let schema = concat!(", &lines, ");");
     let mut out = format!(
         "
 /// Reads and watches the table `{name}`.
@@ -91,7 +91,9 @@ impl {client} {{
 }
 
 fn get(model: &Model<'_>, table: &Table<'_>) -> String {
-    let (mut scope, mut params, mut key) = (Scope::new(&["at"]), vec!["&self".into()], vec![]);
+    let mut scope = Scope::new(&["at"]);
+    let mut params = vec!["&self".into()];
+    let mut key = vec![];
     for field in table.ordering(None) {
         let name = scope.take(snake(&identifier(&field.name), &[]));
         params.push(format!("{name}: impl typed::Argument<{}>", reference(model, &field.ty)));

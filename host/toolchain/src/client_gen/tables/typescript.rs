@@ -50,8 +50,10 @@ fn client(model: &Model<'_>, table: &Table<'_>) -> String {
         if all.is_empty() { "{}".into() } else { format!("{{\n{all}  }}") }
     });
     let lines: Vec<String> = table.declaration().iter().map(|line| quoted(line, '\'')).collect();
-    let (name, declaration) = (&schema.name, lines.join(" +\n    "));
-    let (fields, key) = (record(model, table.members()), tuple("  [", None, "],"));
+    let name = &schema.name;
+    let declaration = lines.join(" +\n    ");
+    let fields = record(model, table.members());
+    let key = tuple("  [", None, "],");
     let function = client[..1].to_ascii_lowercase() + &client[1..];
     format!(
         "

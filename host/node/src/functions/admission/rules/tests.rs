@@ -34,13 +34,15 @@ impl Node {
     }
 
     fn arrive(&mut self, caller: u8, executor: Executor, function: &str) -> Admission {
-        let (component, caller) = ("c".parse().unwrap(), Caller::new([caller; 32]));
+        let component = "c".parse().unwrap();
+        let caller = Caller::new([caller; 32]);
         let call = Arrival { caller, owner: self.owner, executor, component: &component, function };
         self.rules.arrive(self.start + self.now, &call)
     }
 
     fn ran(&mut self, executor: Executor, function: &str, took: Duration, fuel: u64) -> bool {
-        let (component, fuel) = ("c".parse().unwrap(), Some(Fuel::new(fuel)));
+        let component = "c".parse().unwrap();
+        let fuel = Some(Fuel::new(fuel));
         self.rules.record_run(self.at(), executor, (&component, function), took, fuel)
     }
 
@@ -63,8 +65,8 @@ impl Node {
 }
 
 fn waits(admission: Admission) -> QueuePosition {
-    let Admission::Waits(place) = admission else { panic!("{admission:?}") };
-    place
+    let Admission::Waits(position) = admission else { panic!("{admission:?}") };
+    position
 }
 
 #[test]
@@ -75,7 +77,8 @@ fn heavy_calls_are_limited_to_their_time_share() {
     for _ in 0..8 {
         waits(node.arrive(1, SHARD, "heavy"));
     }
-    let (mut inside, mut busy) = (true, Duration::ZERO);
+    let mut inside = true;
+    let mut busy = Duration::ZERO;
     while node.now < Duration::from_secs(60) && node.rules.waiting.len() > 1 {
         node.other(SHARD);
         if inside {
@@ -122,7 +125,7 @@ fn uncontended_heavy_function_does_not_wait() {
 fn gate_opens_at_the_reported_time() {
     let mut node = Node::new(1);
     assert_eq!(node.arrive(1, SHARD, "heavy"), Admission::Inside);
-    let place = waits(loop {
+    let position = waits(loop {
         match node.arrive(1, SHARD, "heavy") {
             Admission::Inside => {}
             admission => break admission,
@@ -136,7 +139,7 @@ fn gate_opens_at_the_reported_time() {
     node.now = opens - node.start - Duration::from_millis(1);
     assert_eq!(node.admit(), []);
     node.now += Duration::from_millis(1);
-    assert_eq!(node.admit(), [(place, Some(SHARD))]);
+    assert_eq!(node.admit(), [(position, Some(SHARD))]);
     assert_eq!(node.rules.opens(node.at()), None, "nobody waits");
 }
 
@@ -146,7 +149,7 @@ fn light_functions_are_admitted_regardless_of_heavy_ones() {
     assert_eq!(node.arrive(1, SHARD, "light"), Admission::Inside, "it is not known yet");
     let waiting: Vec<QueuePosition> = (0..200)
         .filter_map(|_| match node.arrive(1, SHARD, "light") {
-            Admission::Waits(place) => Some(place),
+            Admission::Waits(position) => Some(position),
             _ => None,
         })
         .collect();
@@ -191,15 +194,15 @@ fn callers_take_turns() {
     for _ in 0..6 {
         node.run(SHARD);
         node.now += 2 * HEAVY_PAUSE_FACTOR * T;
-        let [(place, Some(SHARD))] = node.admit()[..] else { panic!() };
-        order.push(place == second);
-        if place == second {
+        let [(position, Some(SHARD))] = node.admit()[..] else { panic!() };
+        order.push(position == second);
+        if position == second {
             second = waits(node.arrive(2, SHARD, "heavy"));
         }
         node.other(SHARD);
     }
     assert_eq!(order, [false, true, false, true, false, true]);
-    many.into_iter().for_each(|place| node.rules.cancel(place));
+    many.into_iter().for_each(|position| node.rules.cancel(position));
     node.rules.cancel(second);
     assert!(node.rules.waiting.is_empty() && node.rules.callers.is_empty());
 }
@@ -210,12 +213,12 @@ fn shards_share_the_lanes_of_the_node() {
     node.other(SHARD);
     node.other(OTHER_SHARD);
     assert_eq!(node.arrive(1, SHARD, "heavy"), Admission::Inside);
-    let place = waits(node.arrive(1, OTHER_SHARD, "heavy"));
+    let position = waits(node.arrive(1, OTHER_SHARD, "heavy"));
     node.run(SHARD);
     node.other(SHARD);
     assert_eq!(node.admit(), [], "the node gate is closed");
     node.now += HEAVY_PAUSE_FACTOR * T;
-    assert_eq!(node.admit(), [(place, Some(OTHER_SHARD))]);
+    assert_eq!(node.admit(), [(position, Some(OTHER_SHARD))]);
 
     let mut node = Node::new(2);
     node.other(SHARD);

@@ -15,27 +15,28 @@ use crate::peer::PeerId;
 
 /// Broadcasts the peer and start time of each unanswered dial.
 #[derive(Clone, Debug)]
-pub(super) struct SilentDials(broadcast::Sender<(PeerId, Instant)>);
+pub(super) struct StalledDials(broadcast::Sender<(PeerId, Instant)>);
 
-impl Default for SilentDials {
+impl Default for StalledDials {
     fn default() -> Self {
         Self(broadcast::Sender::new(NODE_CONNECTIONS_MAX))
     }
 }
 
-impl SilentDials {
+impl StalledDials {
     /// Reports that a dial received no response.
-    pub fn record(&self, peer: PeerId, begun: Instant) {
+    pub fn record(&self, peer: PeerId, started: Instant) {
         // Sending fails if no node is connected, in which case there is nothing to notify.
-        let _ = self.0.send((peer, begun));
+        let _ = self.0.send((peer, started));
     }
 
     /// Waits for a dial to `peer` to go unanswered. Dials that started before this call are
     /// ignored.
     pub async fn wait_for(&self, peer: PeerId) {
-        let (mut dials, now) = (self.0.subscribe(), Instant::now());
+        let mut dials = self.0.subscribe();
+        let now = Instant::now();
         // The only possible error is a missed notification, which is harmless because the next
         // unanswered dial sends another.
-        while !dials.recv().await.is_ok_and(|(to, begun)| to == peer && begun >= now) {}
+        while !dials.recv().await.is_ok_and(|(to, started)| to == peer && started >= now) {}
     }
 }
