@@ -102,7 +102,7 @@
 
           alias = name: target: pkgs.writeShellScriptBin name ''exec ${target} "$@"'';
 
-          # What the Makefile would install from Debian. It still installs its pinned tools with
+          # What `make setup` would install from Debian. It still installs its pinned tools with
           # pip, npm and Cargo; on NixOS, their prebuilt binaries need `programs.nix-ld`.
           tools = with pkgs; [
             rust

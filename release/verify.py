@@ -4,7 +4,7 @@
 Each test has its own directory outside the repository and an empty code cache. Only the tests of
 Rust projects have Rust on the PATH. Guest compilers and Rust dependencies are downloaded, as they
 are for a user. Out of scope: the Debian package's scripts and service, which need root; see
-`host/aspen/tests/process/service.rs`.
+`tests/system/tests/process/service.rs`.
 """
 
 import argparse

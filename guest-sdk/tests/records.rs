@@ -1,6 +1,6 @@
 //! Checks that reading a typed value either returns exactly what was written or fails the call.
 //!
-//! The test vectors run against a component: see `host/aspen/tests/languages/rust`.
+//! The test vectors run against a component: see `tests/system/tests/languages/rust`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
 #![cfg(not(target_arch = "wasm32"))]

@@ -2,4 +2,4 @@
 //! recompiles nothing else.
 //!
 //! `build.rs` extracts the blocks from the pages, and `tests/rust_blocks.rs` runs them against a
-//! cluster. The shell blocks are run by `host/aspen/tests/process/documents.rs`.
+//! cluster. The shell blocks are run by `tests/system/tests/process/documents.rs`.

@@ -4,7 +4,7 @@
 //! the command to reproduce it (`aspen_tests::share`). Each seed runs in its own `aspen-sim`
 //! process. In a normal build this file is empty.
 //!
-//! Run with `cargo sim-test --test simulation -- --nocapture`, or use `make test-all` to cover
+//! Run with `make sim`, or use `make test-all` to cover
 //! every seed and bug. See `docs/internals/simulator.md` for how the simulation works and how to
 //! replay a seed. For long sweeps, use `make sim SEEDS=2000`.
 #![cfg(madsim)]
@@ -25,7 +25,7 @@ use aspen_tests::sweep::{Run, Sweep, SweepReport, headline, prepare, scratch};
 
 const SIM: &str = env!("CARGO_BIN_EXE_aspen-sim");
 
-/// Seeds for the sweep, across all test partitions. Use `make sim` for more.
+/// Seeds for the sweep, across all test partitions. Use `make sim SEEDS=N` for more.
 const SEEDS: Range<u64> = 1..151;
 
 /// Seeds for each regression scenario and single-mechanism test.

@@ -109,7 +109,7 @@ pub const VAL_DEPTH_MAX: usize = 32;
 pub const VAL_NODES_MAX: usize = 1 << 16;
 
 /// Maximum fuel per call. This corresponds to at most 100 ms of CPU time for any guest, as measured
-/// by `aspen-bench attacks`.
+/// by `aspen-load attacks`.
 pub const CALL_FUEL_MAX: u64 = 100_000_000;
 
 /// Maximum linear memory per call. Touching all of it costs about 6 ms in page faults.

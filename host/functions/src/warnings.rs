@@ -3,7 +3,7 @@
 //!
 //! Guarantees one warning per problem, with a remedy. Warnings are advisory and are not replicated.
 //! The componentize-js bugs also reproduce without Aspen, and a test detects when they are fixed
-//! (`host/aspen/tests/examples.rs`).
+//! (`tests/system/tests/process/examples.rs`).
 
 use std::collections::BTreeMap;
 

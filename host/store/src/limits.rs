@@ -253,8 +253,7 @@ pub const IDLE_CONNECTIONS_MAX: usize = 8;
 /// including numeric columns, in a 4 KiB page ("Database File Format", section 1.6). For a longer
 /// row, about half that amount stays in the page and the rest spills to overflow pages. By
 /// comparison, a rowid table needs a third of the space for 1,000-byte values and nine tenths for
-/// 4,000-byte values, and reads and writes take about half as long
-/// (`docs/design/performance-history.md`, "Large values").
+/// 4,000-byte values, and reads and writes take about half as long (SQLite 3.40).
 pub const INLINE_BYTES_MAX: usize = 900;
 
 /// Amount of write-ahead log growth that triggers a checkpoint. The state is synced once per 64 MiB

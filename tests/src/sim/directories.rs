@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Out of scope: checks that depend on real files and tickets. The binary stops a removed node and
-//! rejects a directory with no log (`host/aspen/tests/process/directory.rs`).
+//! rejects a directory with no log (`tests/system/tests/process/directory.rs`).
 
 use std::time::Duration;
 

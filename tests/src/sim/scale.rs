@@ -4,7 +4,7 @@
 //! run the production code with an explicit cost model ([`COSTS`]): serial apply on each replica's
 //! core, one log writer and disk per node, and network latency. This exposes bottlenecks that
 //! shards share: the log writer, connections and client routing. Consensus, encoding and networking
-//! use no CPU time here; `aspen-bench shards` measures those costs. The results do not predict the
+//! use no CPU time here; `aspen-load shards` measures those costs. The results do not predict the
 //! throughput of any real machine.
 
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub struct Costs {
 
 /// Costs measured on two real cores, scaled by 100 because the simulator's clock has millisecond
 /// resolution: 32 us of leader CPU per two-key transfer call, including apply, consensus and
-/// network (docs/design/performance-history.md); 0.31 ms per log commit and 2 us per entry (redb,
+/// network; 0.31 ms per log commit and 2 us per entry (redb,
 /// fdatasync).
 pub const COSTS: Costs = Costs {
     apply: Duration::from_micros(3_200),

@@ -1,6 +1,6 @@
 //! Checks that concurrent clients of a real cluster observe a strictly serializable history.
 //!
-//! Nodes stop gracefully here, in this process; `host/aspen/tests/attacks` kills real ones.
+//! Nodes stop gracefully here, in this process; `tests/system/tests/attacks` kills real ones.
 
 use std::time::Duration;
 

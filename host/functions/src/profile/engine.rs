@@ -6,7 +6,7 @@
 //! Also defines the fuel cost of each instruction.
 //!
 //! Guarantees that a million units of fuel correspond to at most about 1,000 us of CPU time for any
-//! guest, as measured by `aspen-bench attacks`. Every load is priced as a cache miss (130 ns),
+//! guest, as measured by `aspen-load attacks`. Every load is priced as a cache miss (130 ns),
 //! because a guest can force all its loads to miss. This raises the cost of a typical call by two
 //! thirds. Unlisted instructions have wasmtime's default cost of 1 or 0. Other costs are in
 //! `prices.rs`.

@@ -1,7 +1,7 @@
 //! Fuel costs for everything except individual instructions.
 //!
 //! A million units of fuel correspond to at most about 1 ms of CPU time, as measured by
-//! `aspen-bench attacks`. `wit/aspen.wit` and the docs repeat these numbers, and
+//! `aspen-load attacks`. `wit/aspen.wit` and the docs repeat these numbers, and
 //! `tests/tests/numbers.rs` checks that they match. The fuel budget is in `aspen_core::limits`, and
 //! instruction costs are in `engine.rs`.
 

@@ -1,4 +1,4 @@
-//! The simulator's command line: `cargo sim --help`, or `make sim` for a sweep.
+//! The simulator's command line: `cargo sim --help`.
 //!
 //! Out of scope: the simulation itself (`aspen_tests::sim`) and sweeps (`aspen_tests::sweep`).
 

@@ -1,7 +1,7 @@
 //! Real nodes on links with a lasting delay, loss and the minimum MTU.
 //!
 //! Out of scope: latencies and election counts, which depend on the machine's load. The simulator
-//! checks them, and `aspen-bench wan` measures them.
+//! checks them, and `aspen-load wan` measures them.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Checks node metrics with the tools that read them in production: Debian's `promtool` and
-//! node_exporter (`make monitoring-tools`). Each finds errors that the other misses.
+//! node_exporter (`make setup`). Each finds errors that the other misses.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
