@@ -13,6 +13,12 @@ directory=$(mktemp -d)
 trap 'rm -rf "$directory"' EXIT
 cd "$directory"
 mkdir src
+# The newest example store is for 0.10.0-alpha.37. Without its legacy protocol, it works with 0.10.2.
+cargo info --quiet openraft-memstore@0.10.0-alpha.37 > /dev/null
+set -- "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/openraft-memstore-0.10.0-alpha.37
+cp -R "$1" memstore
+sed -i -E 's/0.10.0-alpha.37/0.10.2/; /^\[.*openraft-(legacy|rt-sim)\]/,/^$/d; s/"dep:openraft-rt-sim"//' memstore/Cargo.toml
+sed -i '/^use openraft_legacy/d; /^.*legacy v1 network protocol/,/^}/d' memstore/src/lib.rs
 cat > Cargo.toml <<'EOF'
 [package]
 name = "purge"
@@ -21,7 +27,7 @@ edition = "2024"
 
 [dependencies]
 openraft = { version = "=0.10.2", features = ["serde", "type-alias"] }
-openraft-memstore = "=0.10.2"
+openraft-memstore = { path = "memstore" }
 # openraft accepts later versions of its own crates, but does not compile with them.
 openraft-macros = "=0.10.2"
 openraft-rt = "=0.10.2"
@@ -82,7 +88,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 impl RaftNetworkV2<TypeConfig> for Link {
     type SnapshotData = Cursor<Vec<u8>>;
 
-    async fn append_entries(&mut self, request: AppendEntriesRequest<TypeConfig>, _: RPCOption) -> Result<AppendEntriesResponse<TypeConfig>, Lost> {
+    async fn append_entries(&mut self, request: AppendEntriesRequest<TypeConfig>, _: RPCOption) -> Result<AppendResult<TypeConfig>, Lost> {
         if !request.entries.is_empty() {
             self.0.is_delayed.subscribe().wait_for(|is_delayed| !is_delayed).await.unwrap();
         }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# openraft 0.10.2: a pipelined `stream_append` permits a stale ReadIndex read.
+# openraft 0.10.0-alpha.37: a pipelined `stream_append` permits a stale ReadIndex read.
 #
 # Observed with Rust 1.95.0 and three nodes. The replies to entries 3 and 4 are delayed, and node 1,
 # the leader, is partitioned. Node 2 is elected and commits a write. Then a read starts on node 1.
@@ -9,6 +9,8 @@
 # timeout, and the replies are delayed for longer than an election takes.
 # Expected: a reply confirms the leader only as of the time at which its own request was sent.
 # Workaround (the control case): take no empty request while its predecessor is in flight.
+#
+# Fixed in 0.10.2: with its `AppendResult` type, the same program shows the expected behavior.
 #
 # Exits with 0 if the problem reproduces. Requires cargo.
 set -eu
@@ -25,12 +27,12 @@ edition = "2024"
 
 [dependencies]
 futures = "0.3"
-openraft = { version = "=0.10.2", features = ["serde", "type-alias"] }
-openraft-memstore = "=0.10.2"
+openraft = { version = "=0.10.0-alpha.37", features = ["serde", "type-alias"] }
+openraft-memstore = "=0.10.0-alpha.37"
 # openraft accepts later versions of its own crates, but does not compile with them.
-openraft-macros = "=0.10.2"
-openraft-rt = "=0.10.2"
-openraft-rt-tokio = "=0.10.2"
+openraft-macros = "=0.10.0-alpha.37"
+openraft-rt = "=0.10.0-alpha.37"
+openraft-rt-tokio = "=0.10.0-alpha.37"
 tokio = { version = "1", features = ["full"] }
 
 [profile.dev]

@@ -1,5 +1,5 @@
 #!/bin/sh
-# openraft 0.10.2: a leadership transfer to an unavailable node never times out.
+# openraft 0.10.0-alpha.37: a leadership transfer to an unavailable node never times out.
 #
 # Observed with Rust 1.95.0 and three nodes, one of them down. After
 # `trigger().transfer_leader(down)`, the leader rejects every write until another node starts an
@@ -7,6 +7,8 @@
 # Expected: the transfer is aborted after about one election timeout (Ongaro's dissertation, section
 # 3.10).
 # Workaround: transfer only to a node that has responded recently, and keep elections enabled.
+#
+# Fixed in 0.10.2: with its `AppendResult` type, the same program shows the expected behavior.
 #
 # Exits with 0 if the problem reproduces. Requires cargo.
 set -eu
@@ -22,11 +24,11 @@ version = "0.1.0"
 edition = "2024"
 
 [dependencies]
-openraft = { version = "=0.10.2", features = ["serde", "type-alias"] }
-openraft-macros = "=0.10.2"
-openraft-rt = "=0.10.2"
-openraft-rt-tokio = "=0.10.2"
-openraft-memstore = "=0.10.2"
+openraft = { version = "=0.10.0-alpha.37", features = ["serde", "type-alias"] }
+openraft-macros = "=0.10.0-alpha.37"
+openraft-rt = "=0.10.0-alpha.37"
+openraft-rt-tokio = "=0.10.0-alpha.37"
+openraft-memstore = "=0.10.0-alpha.37"
 tokio = { version = "1", features = ["full"] }
 EOF
 cat > src/main.rs <<'EOF'

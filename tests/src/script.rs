@@ -198,7 +198,7 @@ impl Runner {
     }
 
     fn of_cluster(&mut self, word: &str, rest: &str) -> Vec<String> {
-        let cluster = self.cluster.as_mut().expect("a cluster was founded");
+        let cluster = self.cluster.as_mut().expect("a cluster was bootstrapped");
         match word {
             "map" => cluster.print(),
             "arrive" => cluster.arrive(rest),
@@ -245,7 +245,7 @@ const COMMANDS: [&str; 44] = [
     "timers",
     "changes",
     "retain",
-    "found",
+    "bootstrap",
     "map",
     "arrive",
     "down",

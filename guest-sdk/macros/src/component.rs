@@ -64,7 +64,7 @@ fn bindings((world, methods): (String, Vec<TokenStream>)) -> TokenStream {
     let (size, bytes) = (world.len(), Literal::byte_string(world.as_bytes()));
     quote! {
         #[cfg(target_arch = "wasm32")]
-        #[allow(clippy::all)]
+        #[allow(clippy::all, unsafe_code)]
         mod aspen_bindings {
             ::aspen_guest::wit_bindgen::generate!({
                 inline: #world,

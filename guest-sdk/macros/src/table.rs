@@ -269,6 +269,7 @@ fn migration(table: &Ident, export: &str) -> TokenStream {
     );
     quote! {
         #[cfg(target_arch = "wasm32")]
+        #[allow(unsafe_code)]
         mod #function {
             ::aspen_guest::wit_bindgen::generate!({
                 inline: #world,

@@ -101,6 +101,9 @@ pub enum NodeError {
     /// The embedded store did not become ready.
     #[snafu(display("the embedded store is not responding"))]
     NotReady { source: aspen_client::Error },
+    /// Aspen has a bug, which the panic hook has reported.
+    #[snafu(display("an internal error (a panic) occurred while opening the store"))]
+    Panicked,
     /// The combination of nodes and replicas is invalid.
     #[snafu(display("{source}"))]
     Placement { source: aspen_core::placement::PlacementError },

@@ -8,7 +8,7 @@ use aspen_core::placement::{Placement, PlacementChange};
 use crate::script::words::{first_word, number, numbered};
 use crate::script::world::World;
 
-const FOUND: &str = "bootstrap NODES shards NUMBER factor NUMBER";
+const BOOTSTRAP: &str = "bootstrap NODES shards NUMBER factor NUMBER";
 const MOVE: &str = "move sN [from nN] to nN";
 
 /// A cluster's placement map and its unreachable nodes.
@@ -21,12 +21,12 @@ impl Cluster {
     /// `bootstrap NODES shards NUMBER factor NUMBER`: the nodes are n1, n2, ...
     pub fn bootstrap(world: &mut World, words: &str) -> Result<Cluster, Vec<String>> {
         let words: Vec<&str> = words.split_whitespace().collect();
-        let [nodes, "shards", shards, "factor", factor] = words[..] else { panic!("{FOUND}") };
-        let nodes: u64 = number(nodes, FOUND);
+        let [nodes, "shards", shards, "factor", factor] = words[..] else { panic!("{BOOTSTRAP}") };
+        let nodes: u64 = number(nodes, BOOTSTRAP);
         // Register display names for the addresses of these nodes and any that join later.
         (1..=99).for_each(|node| world.name(&address(node), &format!("address {node}")));
         let nodes = (1..=nodes).map(|node| (NodeId::new(node), address(node)));
-        let map = Placement::initial(nodes, number(shards, FOUND), number(factor, FOUND));
+        let map = Placement::initial(nodes, number(shards, BOOTSTRAP), number(factor, BOOTSTRAP));
         let map = map.map_err(|error| vec![format!("refused: {error}")])?;
         Ok(Cluster { map, down: BTreeSet::new() })
     }

@@ -158,8 +158,9 @@ impl<'de> de::Deserializer<'de> for &mut Tracer {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let length = self.choose("map", &["empty", "entry"]);
-        visitor.visit_map(self.items(&["key"][..length]))
+        // An entry is the default, because a Raft membership needs a node for its voter.
+        let is_empty = self.choose("map", &["entry", "empty"]) == 1;
+        visitor.visit_map(self.items(if is_empty { &[] } else { &["key"] }))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(

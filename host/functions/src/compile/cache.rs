@@ -10,6 +10,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 
 use aspen_core::ids::ComponentHash;
+use aspen_core::panic::contain;
 use aspen_core::sync::{Condvar, Mutex};
 use aspen_core::view::HostError;
 use bytes::Bytes;
@@ -109,9 +110,8 @@ impl Drop for Cache {
     fn drop(&mut self) {
         if let Some(Worker { jobs, thread }) = self.worker.take() {
             drop(jobs);
-            // Ignore a panic in the thread: the first call to the affected component compiles it
-            // again and reports the result.
-            let _answered_at_the_call = thread.join();
+            // The thread contains its panics.
+            let _ = thread.join();
         }
     }
 }
@@ -128,7 +128,8 @@ impl Worker {
 
 fn run(shared: &CacheState, queue: &Receiver<(ComponentHash, Bytes)>) {
     while let Ok((hash, bytes)) = queue.recv() {
-        if let Err(error) = shared.get(&hash, || Ok(Some(bytes))) {
+        // After a failure or a panic, the first call compiles the component again.
+        if let Some(Err(error)) = contain(|| shared.get(&hash, || Ok(Some(bytes)))) {
             tracing::warn!(component = %hash, %error, "precompilation failed");
         }
     }

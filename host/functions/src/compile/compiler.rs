@@ -168,6 +168,10 @@ impl Compiler {
         };
         let code = match self.engine.precompile_component(&instrumented) {
             Ok(code) => code,
+            // This depends on the machine, so it must not become the outcome of an entry.
+            Err(error) if error.is::<wasmtime::OutOfMemory>() => {
+                return Err(HostError::new("compiling a component", error.into_boxed_dyn_error()));
+            }
             Err(error) => return Ok(unfit(hash, &error)),
         };
         if let Some(entry) = entry {

@@ -171,17 +171,21 @@ pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
     let is_awaited = Arc::downgrade(&waiting);
     let check = move || {
         let bad = |reason: String| ErrorReply::BadComponent { reason };
-        let manifest = functions.describe(&bytes).map_err(|error| bad(error.to_string()))?;
+        // The parsers have not seen this input before.
+        let manifest = contain(|| functions.describe(&bytes));
+        let manifest = manifest.ok_or_else(|| bad("the parser crashed".into()))?;
+        let manifest = manifest.map_err(|error| bad(error.to_string()))?;
         let is_canceled = || is_awaited.strong_count() == 0;
-        let compiled = functions.compile(&manifest.component, &bytes, &is_canceled);
+        let compiled = contain(|| functions.compile(&manifest.component, &bytes, &is_canceled));
+        // The compiler also panics if the machine has no threads or memory to spare.
+        let compiled =
+            compiled.ok_or(ErrorReply::Failed { reason: "the compiler crashed".into() })?;
         compiled.map_err(|error| {
             let reason = error.to_string();
             if error.is_rejection() { bad(reason) } else { ErrorReply::Unavailable { reason } }
         })
     };
-    // The parsers have not seen this input before.
-    let checked = Runtime::spawn_blocking(|| contain(check)).await;
+    let checked = Runtime::spawn_blocking(check).await;
     drop(waiting);
-    let checked = checked.map_err(|error| ErrorReply::Unavailable { reason: error.to_string() })?;
-    checked.unwrap_or(Err(ErrorReply::BadComponent { reason: "the compiler crashed".into() }))
+    checked.map_err(|error| ErrorReply::Unavailable { reason: error.to_string() })?
 }

@@ -9,6 +9,7 @@
 //! Requests then fail with `Unavailable`, or with `OutcomeUnknown` if a write was in flight.
 
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use aspen_core::ids::NodeId;
 use aspen_functions::WasmFunctions;
 use aspen_net::PeerAddr;
 use aspen_store::Supervisor;
+use futures::FutureExt;
 use snafu::{ResultExt, ensure};
 use tokio::sync::Mutex;
 
@@ -59,7 +61,8 @@ pub async fn open_sharded(path: impl AsRef<Path>, shards: u16) -> Result<Embedde
     }
     let supervisor = Supervisor::default();
     let panicked = supervisor.panicked();
-    let embedded = supervisor.scope(start(directory)).await?;
+    let started = AssertUnwindSafe(supervisor.scope(start(directory))).catch_unwind().await;
+    let embedded = started.unwrap_or(Err(NodeError::Panicked))?;
     let store = Arc::downgrade(&embedded.store);
     tokio::spawn(async move {
         if panicked.await

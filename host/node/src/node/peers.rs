@@ -92,11 +92,12 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
     })
 }
 
-/// Returns true if an append skips an index. openraft checks this only in debug builds.
+/// Returns true if an append skips an index or returns to an earlier term.
 fn has_gap(request: &AppendEntriesRequest<TypeConfig>) -> bool {
     let mut previous = request.prev_log_id.map(|it| it.index);
     let mut indexes = request.entries.iter().map(|entry| entry.log_id.index);
     indexes.any(|index| index.checked_sub(1) != previous.replace(index))
+        || !request.entries.is_sorted_by_key(|entry| entry.log_id)
 }
 
 /// Returns the replica's Raft instance for the election of a candidate whose log ends at `last`,

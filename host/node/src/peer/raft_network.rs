@@ -7,6 +7,7 @@
 use std::io;
 use std::time::Duration;
 
+use aspen_core::ids::{NodeId, ShardId};
 use aspen_net::Purpose;
 use aspen_store::{ShardLog, Snapshot, SnapshotFile, StateReader, TypeConfig, Vote};
 use futures::stream::{self, Stream, StreamExt};
@@ -45,6 +46,9 @@ pub struct RaftNetwork {
 pub struct RaftPeer {
     member: RemoteFollower,
     reader: StateReader,
+    shard: ShardId,
+    /// The number of consecutive snapshot transfers that have failed.
+    failed_snapshots: u64,
 }
 
 impl RaftNetwork {
@@ -66,7 +70,12 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
         let log_floor = self.log_floor.clone();
         let member =
             RemoteFollower { id, replica, metrics, log, log_floor, purpose: Purpose::Data };
-        RaftPeer { member, reader: self.reader.clone() }
+        RaftPeer {
+            member,
+            reader: self.reader.clone(),
+            shard: self.network.shard,
+            failed_snapshots: 0,
+        }
     }
 
     async fn new_heartbeat_client(&mut self, id: u64, node: &openraft::BasicNode) -> RaftPeer {
@@ -189,11 +198,20 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        tokio::select! {
+        let sent = tokio::select! {
             biased;
-            closed = cancel => Err(StreamingError::Closed(closed)),
+            closed = cancel => return Err(StreamingError::Closed(closed)),
             sent = self.send_snapshot(vote, &snapshot) => sent,
+        };
+        self.failed_snapshots = if sent.is_ok() { 0 } else { self.failed_snapshots + 1 };
+        if let Err(error) = &sent
+            && self.failed_snapshots.is_power_of_two()
+        {
+            let to = NodeId::new(self.member.id);
+            let attempts = self.failed_snapshots;
+            tracing::warn!(attempts, "{}: cannot send a snapshot to {to}: {error}", self.shard);
         }
+        sent
     }
 }
 

@@ -39,7 +39,8 @@ pub async fn open(node: &Arc<LocalNode>, shard: ShardId) -> bool {
 /// the epoch of the leader's map.
 pub async fn host(node: &Arc<LocalNode>, shard: ShardId, epoch: u64) -> bool {
     let map = node.map_of(epoch, HOST_WAIT).await;
-    map.epoch >= epoch && open(node, shard).await
+    let exists = shard == ShardId::SYSTEM || shard.get() < node.opener().router.shards();
+    exists && map.epoch >= epoch && open(node, shard).await
 }
 
 /// Opens the replica of `shard`. A replica that has lost its state waits for a copy from its peers,

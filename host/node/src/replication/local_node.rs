@@ -122,8 +122,10 @@ impl LocalNode {
 
     /// Records why the replica of `shard` is not running yet, for status reports.
     pub fn set_waiting(&self, shard: ShardId, reason: &str) {
-        tracing::warn!("{shard} is {reason}");
-        *self.slots[&shard].waiting.lock() = Some(reason.to_string());
+        // Each retry updates the reason, which would flood the log.
+        if self.slots[&shard].waiting.lock().replace(reason.to_string()).is_none() {
+            tracing::warn!("{shard} is {reason}");
+        }
     }
 
     /// Returns the lock that is held while the replica of `shard` is opened or deleted.

@@ -78,8 +78,10 @@ pub fn recover(
         }
         quarantine(&file)?;
     }
-    // Use the snapshot if the state is missing or ends before the log begins.
-    let mut state = if opened.as_ref().is_none_or(|state| state.progress.applied < purged)
+    // Use the snapshot if the state is missing or too old. SQLite silently rolls back to an older
+    // state if its write-ahead log is corrupt.
+    let needed = purged.max(snapshots.last());
+    let mut state = if opened.as_ref().is_none_or(|state| state.progress.applied < needed)
         && let Some(snapshot) = valid_snapshot(snapshots)?
         && snapshot.meta.last_log_id >= purged
     {

@@ -81,6 +81,25 @@ fn storage_state_reopens_with_everything_it_applied() {
 }
 
 #[test]
+fn storage_state_that_is_older_than_its_snapshot_is_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        apply(&mut machine, entries()).await.unwrap();
+        close_state(machine, reader).await;
+        let older = fs::read(dir.path().join("s0/state-1.db")).unwrap();
+        let (mut machine, reader) = open_state(dir.path());
+        apply(&mut machine, vec![put(6, Some(4), "a", "4")]).await.unwrap();
+        machine.cover(Some(log_id(1, 6))).await.unwrap();
+        close_state(machine, reader).await;
+        corruption(dir.path(), |bytes| *bytes = older);
+        let (_machine, reader) = open_state(dir.path());
+        assert_eq!(reader.status().applied, Some(log_id(1, 6)));
+        assert_eq!(value(&reader, "a").as_deref(), Some("4"));
+    });
+}
+
+#[test]
 fn storage_corrupt_state_is_set_aside_and_rebuilt_from_the_log() {
     for ruin in CORRUPTIONS {
         let dir = tempfile::tempdir().unwrap();
