@@ -18,6 +18,8 @@ BUILD = $(if $(filter dist,$(PROFILE)),release/build,$(CARGO) build $(FLAGS) --p
 
 # cargo-nextest runs test binaries in parallel; `cargo test` runs them one at a time.
 RUN_TESTS = $(CARGO) $(if $(shell $(CARGO) nextest --version 2>/dev/null),nextest run,test --tests --no-fail-fast)
+# Cluster tests mostly wait for elections and restarts, so one more than the cores keeps them busy.
+export NEXTEST_TEST_THREADS ?= $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
 
 # $(call timed,NAME,COMMAND) runs the command and appends its duration to the file $STEPS, if set.
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"

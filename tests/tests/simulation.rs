@@ -168,9 +168,9 @@ fn simulation_regression_scenarios_pass() {
         // A node that crashed at that point could not restart. Now only durable entries are
         // recorded as committed.
         ("committed entries wait for a slow disk", "--fault slowdisk --fault restartofall"),
-        // Seed 205152. openraft starts the first election when a cluster is created and considers
+        // Seed 205152. A prerelease of openraft started the first election and then considered
         // itself leader while awaiting votes, so it never retried and the shard had no leader until
-        // a restart. The node now retries that election. The scenario drops 30% of messages, and 5%
+        // a restart. The scenario drops 30% of messages, and 5%
         // after faults are healed. At 30%, half of all attempts fail and cost a second or two each,
         // and 4% of seeds had a request exceed 20 s.
         ("votes of a first election get lost", "--nodes 3 --shards 1 --loss 0.3 --fault clockjump"),

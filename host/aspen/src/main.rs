@@ -14,8 +14,8 @@ use tracing_subscriber::EnvFilter;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The default log filter for libraries. openraft reports routine events as errors, such as an
-/// unreachable peer or a request to a stopping replica, and iroh reports its socket closing at exit.
-/// Aspen logs the events that matter itself.
+/// unreachable peer or a request to a stopping replica, and iroh reports its socket closing at
+/// exit. Aspen logs the events that matter itself.
 const LIBRARY_LOG: &str = "error,openraft=off,iroh::socket=off";
 
 /// How long shutdown waits for blocking work. Killing a compiler process takes milliseconds, but a

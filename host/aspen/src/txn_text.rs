@@ -371,7 +371,8 @@ mod tests {
             assert_eq!(parse(text).unwrap_err().to_string(), want, "{text}");
         };
         let end = "the end of the line";
-        check("get a\n\nput a 1", &format!("line 3: expected {STATEMENT}, found put"));
+        check("get a\n\nadd a 1", &format!("line 3: expected {STATEMENT}, found add"));
+        assert_eq!(parse("put a 1").unwrap(), parse("set a 1").unwrap());
         check("set a", &format!("line 1: expected a value, found {end}"));
         check("get", &format!("line 1: expected a key, found {end}"));
         check("get a b", &format!("line 1: expected {end}, found b"));

@@ -11,13 +11,15 @@ use aspen_core::ids::{LayoutId, NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Read, WriteOp};
-use aspen_net::PeerAddr;
+use aspen_net::{BoxFuture, NetError, PeerAddr, Purpose, Transport};
 use aspen_protocol::{ErrorReply, PROTOCOL_VERSION, Request};
+use bytes::Bytes;
 
 use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP, WRITE_WAIT};
 use crate::node::NoNetwork;
 use crate::peer::{
-    LeaderReply, LeaderRequest, PlacementMap, SnapshotPart, SnapshotPartRequest, SnapshotStep,
+    Envelope, LeaderReply, LeaderRequest, PeerMessage, PlacementMap, SnapshotPart,
+    SnapshotPartRequest, SnapshotStep,
 };
 use crate::placement::{PROTOCOL_KEY, raise};
 use crate::replica::Replica;
@@ -100,21 +102,46 @@ async fn cut_off_node_with(directory: &Path, clock: Clock) -> Arc<ShardedRaftNod
     let timing = Timing::default();
     let config = NodeConfig { identity, states, timing, clock, cache_bytes: None };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
-    ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address("07"))), functions)
-        .await
-        .unwrap()
+    ShardedRaftNode::start(config, log, transport, functions).await.unwrap()
+}
+
+/// Loses every message, and counts the requests for a vote or a pre-vote.
+#[derive(Default)]
+struct LostVotes(tokio::sync::watch::Sender<usize>);
+
+impl Transport for LostVotes {
+    fn local(&self) -> PeerAddr {
+        address("07")
+    }
+
+    fn request(
+        &self,
+        _: &PeerAddr,
+        _: Purpose,
+        body: Bytes,
+        _: Duration,
+    ) -> BoxFuture<Result<Bytes, NetError>> {
+        if let Ok(Envelope { message: PeerMessage::Vote(_) | PeerMessage::PreVote(_), .. }) =
+            decode(&body)
+        {
+            self.0.send_modify(|count| *count += 1);
+        }
+        Box::pin(async { Err(NetError::Closed) })
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn first_election_is_retried_while_no_peer_responds() {
     let directory = tempfile::tempdir().unwrap();
-    let node = cut_off_node(directory.path()).await;
+    let votes = Arc::new(LostVotes::default());
+    let node = node_on(directory.path(), Clock::system(), votes.clone()).await;
     let members =
         [(1, "06"), (2, "07"), (3, "08")].map(|(id, key)| (NodeId::new(id), address(key)));
     node.initialize(&members).await.unwrap();
-    let raft = node.local().replica(ShardId::SYSTEM).unwrap().raft.clone();
-    let wait = raft.wait(Some(Duration::from_secs(60)));
-    wait.metrics(|metrics| metrics.current_term > 1, "a second election").await.unwrap();
+    let mut count = votes.0.subscribe();
+    // Each round asks two peers.
+    let third_round = count.wait_for(|count| *count > 4);
+    tokio::time::timeout(Duration::from_secs(60), third_round).await.unwrap().unwrap();
     node.stop().await;
 }
 
@@ -136,6 +163,14 @@ async fn node_timestamps_no_entry_before_checking_its_clock() {
 
 /// Starts a single node, and then stores a map in which its shard also has an unreachable replica.
 async fn node_with_a_new_peer(directory: &Path, clock: Clock) -> Arc<ShardedRaftNode> {
+    node_on(directory, clock, Arc::new(NoNetwork(address("07")))).await
+}
+
+async fn node_on(
+    directory: &Path,
+    clock: Clock,
+    transport: Arc<dyn Transport>,
+) -> Arc<ShardedRaftNode> {
     let node = cut_off_node_with(directory, clock).await;
     let members = [(NodeId::new(2), address("07")), (NodeId::new(3), address("08"))];
     node.initialize(&members[..1]).await.unwrap();

@@ -214,9 +214,10 @@ requests! {
     /// that there is no list and every ticket has admin access.
     read Access -> Access { epoch: u64, list: Box<AccessList> };
 
-    /// Change the access list. May be sent to any node. In the reply, `unresponsive` lists the nodes that
-    /// have not acknowledged the new list; they serve no clients until they do.
-    write ChangeAccess(change: AccessChange) -> AccessChanged { epoch: u64, unresponsive: Vec<NodeId> };
+    /// Change the access list. May be sent to any node. In the reply, `unresponsive` lists the
+    /// nodes that have not acknowledged the new list; they serve no clients until they do.
+    write ChangeAccess(change: AccessChange)
+        -> AccessChanged { epoch: u64, unresponsive: Vec<NodeId> };
 
     /// Get per-client usage on this node.
     read Usage -> Usage(Vec<info::ClientUsage>);

@@ -28,10 +28,10 @@ use super::Link;
 /// less than the duration of the shortest election.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(500);
 const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() < UNRESPONSIVE_AFTER.as_millis());
-/// Number of round trips added to [`UNRESPONSIVE_AFTER`], because packets from a distant or overloaded
-/// leader arrive late. If clients wrongly suspect the leader, they connect to all other nodes, and
-/// the handshakes overload those nodes too. At round-trip times of 125 ms or more, the connection
-/// timeout detects a dead leader first.
+/// Number of round trips added to [`UNRESPONSIVE_AFTER`], because packets from a distant or
+/// overloaded leader arrive late. If clients wrongly suspect the leader, they connect to all other
+/// nodes, and the handshakes overload those nodes too. At round-trip times of 125 ms or more, the
+/// connection timeout detects a dead leader first.
 const UNRESPONSIVE_ROUND_TRIPS: u32 = 8;
 /// The interval between packet checks, and the initial leader polling interval, which doubles up to
 /// [`POLL_INTERVAL_MAX`].
@@ -44,8 +44,8 @@ pub(super) const POLL_DELAY: Duration = Duration::from_millis(250);
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Link {
-    /// Returns once a node other than `leader` leads `shard`. `last_contact` is when the leader was last
-    /// known to be alive.
+    /// Returns once a node other than `leader` leads `shard`. `last_contact` is when the leader was
+    /// last known to be alive.
     pub(super) async fn leader_changed(
         &self,
         shard: ShardId,

@@ -32,7 +32,8 @@ pub struct Envelope {
 #[cfg(madsim)]
 pub fn contested_shard(body: &Bytes) -> Option<ShardId> {
     let Envelope { shard, message, .. } = aspen_core::codec::decode(body).ok()?;
-    matches!(message, PeerMessage::Vote(vote) if !vote.leadership_transfer).then_some(shard)
+    matches!(message, PeerMessage::Vote(vote) if vote.leadership_transfer_from.is_none())
+        .then_some(shard)
 }
 
 /// A peer message. Each response is a `Result<T, PeerError>`, where `T` depends on the message.

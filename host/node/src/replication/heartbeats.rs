@@ -4,8 +4,8 @@
 //! idle node. Instead, a single task triggers the heartbeats of all leaders. It also shuts down the
 //! Raft instance of a failed replica, so that another replica can lead.
 //!
-//! A replica does not campaign if it is missing entries that it acknowledged (`ShardLog::acknowledged`)
-//! or if its node is shutting down.
+//! A replica does not campaign if it is missing entries that it acknowledged
+//! (`ShardLog::acknowledged`) or if its node is shutting down.
 //!
 //! Guarantees that all heartbeats to a node are sent together so that they share packets. A slow
 //! shard delays the others by at most one heartbeat.

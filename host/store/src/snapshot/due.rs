@@ -51,8 +51,8 @@ impl SnapshotDue {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// Records completion of the snapshot that covers `started` log bytes. A caller that requested a
-    /// snapshot while this one was being built must ask again if it needs a more recent one.
+    /// Records completion of the snapshot that covers `started` log bytes. A caller that requested
+    /// a snapshot while this one was being built must ask again if it needs a more recent one.
     pub fn made(&self, started: u64) {
         self.wanted.store(false, Ordering::Relaxed);
         let left = |bytes: u64| Some(bytes.saturating_sub(started));

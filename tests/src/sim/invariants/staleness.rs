@@ -17,7 +17,8 @@ impl Acknowledgements {
         self.writes.push_back((Instant::now(), number));
     }
 
-    /// Checks a read that started at `started` with maximum staleness `bound` and returned `number`.
+    /// Checks a read that started at `started` with maximum staleness `bound` and returned
+    /// `number`.
     ///
     /// # Panics
     /// Panics if the value is too stale.
