@@ -27,7 +27,7 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .NOTPARALLEL:
 .PHONY: help demo test sim test-system setup test-all golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
-  guest-toolchain
+  system-tools guest-toolchain
 
 help:
 	@sed -n 's/^## \{0,1\}//p' Makefile
@@ -68,15 +68,17 @@ setup:
 	@$(call timed,setup,.ci/setup $(if $(DRY_RUN),--dry-run))
 
 ##   test-system  test disk and network faults, other languages, packages and the manual's commands
-test-system: guest-toolchain
-	@.ci/setup --check
+test-system: system-tools guest-toolchain
 	@$(call timed,test-system: build,$(CARGO) build $(FLAGS) --workspace --bins --tests)
 	@$(call timed,test-system: run,.ci/tool cargo-nextest nextest run $(FLAGS) --workspace --profile system)
+
+system-tools:
+	@.ci/setup --check
 
 ##   test-all     run all three tiers, with every seed and bug, and the golden calls on an interpreter
 test-all: FEATURES = --features aspen-functions/interpreter
 test-all: export ASPEN_SHARE = 1/1
-test-all: test test-system sim
+test-all: system-tools test test-system sim
 
 ##   correctness  run five nodes under faults for 30 minutes and write docs/correctness.md;
 ##                PROFILE=dist tests the production build; ARGS="--duration 5m" sets options

@@ -273,7 +273,7 @@ fn documents_on_data() -> Vec<Phrase> {
         ("| nodes | {} |", vec![n(NODES_MAX)]),
         ("client connections per node | {} |", vec![n(aspen_net::limits::CLIENT_CONNECTIONS_MAX)]),
         ("concurrent consistent scans per shard | {} |", vec![n(node("VIEWS_MAX"))]),
-        ("at most {} a second", vec![bytes(pipelines("SNAPSHOT_BYTES_PER_SECOND"))]),
+        ("at most {} a second", vec![bytes(node("SNAPSHOT_BYTES_PER_SECOND"))]),
         ("heartbeat interval is {} ms times", vec![n(node("HEARTBEAT_SHARE"))]),
     ]
 }
@@ -328,10 +328,6 @@ fn read(path: &str) -> String {
 /// Returns one of the node's private limits. Durations are in milliseconds.
 fn node(name: &str) -> u64 {
     constant("host/node/src/limits.rs", name)
-}
-
-fn pipelines(name: &str) -> u64 {
-    constant("host/node/src/limits/pipelines.rs", name)
 }
 
 /// Returns the value of a constant in a source file: `64`, `1 << 20` or `Duration::from_secs(4)`.

@@ -10,6 +10,7 @@
 //! - `txn_words`, `txn_print`, `txn_text`: transactions as text
 //! - `commands`: the arguments and the handler of each subcommand
 //! - `cli`: the command line
+//! - `logging`: the log on standard error
 
 // The simulator has no command line.
 #![cfg(not(madsim))]
@@ -24,3 +25,4 @@ pub mod txn_print;
 pub mod txn_text;
 pub mod commands;
 pub mod cli;
+pub mod logging;

@@ -5,21 +5,33 @@
 //! which close instead.
 
 use std::panic::{set_hook, take_hook};
+use std::process::exit;
+use std::thread;
+use std::time::Duration;
 
 use aspen_core::panic::is_contained;
 
 /// The exit code of a Rust program whose main thread panics.
 const EXIT_PANIC: i32 = 101;
 
+/// The time allowed for reporting the panic, because standard error may be blocked.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Installs the hook for the whole process.
-pub fn exit_on_panic() {
+pub fn exit_on_panic(flush_log: impl Fn() + Send + Sync + 'static) {
     let print = take_hook();
     set_hook(Box::new(move |panic| {
-        print(panic);
-        if !is_contained() {
-            tracing::error!("exiting after an internal error; please report the panic above");
-            std::process::exit(EXIT_PANIC);
+        if is_contained() {
+            return tracing::warn!("a library {panic}");
         }
+        let _ = thread::Builder::new().spawn(|| {
+            thread::sleep(REPORT_TIMEOUT);
+            exit(EXIT_PANIC);
+        });
+        tracing::error!("exiting after an internal error; please report it: {panic}");
+        flush_log();
+        print(panic);
+        exit(EXIT_PANIC);
     }));
 }
 
@@ -35,10 +47,10 @@ mod tests {
     #[tokio::test]
     async fn panic_in_a_task_ends_the_process_unless_it_is_contained() {
         if std::env::var_os(CHILD).is_some() {
-            exit_on_panic();
+            exit_on_panic(|| ());
             aspen_core::panic::contain(|| panic!("malformed input"));
             let _ = tokio::spawn(async { panic!("broken invariant") }).await;
-            std::process::exit(0);
+            exit(0);
         }
         let mut child = Command::new(std::env::current_exe().unwrap());
         let output = child.args(["--nocapture", "panic_hook::"]).env(CHILD, "1").output().unwrap();

@@ -115,9 +115,9 @@ async fn cluster_upload_is_compiled_on_every_replica_before_it_is_proposed() {
     // The node has its own code cache, as it would on another machine.
     let cache = Some(CodeCache::at(cluster.dir.path().join("code")));
     let machine = aspen_functions::Options { cache, ..Default::default() };
-let panicking = cluster.dir.path().join("compiler");
-std::fs::write(&panicking, "exit 101").unwrap();
-let check = Some(CompileCheck::new("/bin/sh", panicking.to_str().unwrap()));
+    let panicking = cluster.dir.path().join("compiler");
+    std::fs::write(&panicking, "exit 101").unwrap();
+    let check = Some(CompileCheck::new("/bin/sh", panicking.to_str().unwrap()));
     let failing = bound.compiling_with(aspen_functions::Options { check, ..machine.clone() });
     cluster.servers[other] = Some(failing.serve(cluster.timing).await.unwrap());
     cluster.equal_digests().await;

@@ -20,9 +20,7 @@ pub fn cache_size(requested: Option<u64>) -> u64 {
              {writes}, but the memory limit is {memory}; reduce the cache or raise the limit"
         );
     }
-    let bytes = requested.unwrap_or(default_size(memory));
-    tracing::info!(bytes, "record cache size");
-    bytes
+    requested.unwrap_or(default_size(memory))
 }
 
 /// Returns the memory that large shards can use for two memtables each and their change sets.

@@ -1,6 +1,9 @@
 //! Functions, tables and cross-shard transactions through a leader failure, and what nodes log.
 
-use aspen_testbed::{output, wait_for};
+use std::io::Write;
+use std::process::Command;
+
+use aspen_testbed::{Process, output, wait_for};
 
 use crate::{deploy, start};
 
@@ -26,7 +29,7 @@ fn tables_and_transactions_survive_a_killed_leader() {
         assert!(duplicate.to_string().contains("unique index by_email"), "{duplicate}");
         assert_eq!(cluster.run(&["call", "users", "add", tag, &user("ben")]).unwrap(), "2");
     }
-    for event in ["s0: the leader is", &format!("node n{} ", leader + 1)] {
+    for event in ["s0: the leader is", &format!("node n{} is not responding", leader + 1)] {
         wait_for(event, || Ok(cluster.log(follower)[logged_before..].contains(event))).unwrap();
     }
 
@@ -54,4 +57,32 @@ fn healthy_cluster_logs_its_members_and_no_errors_during_a_rolling_restart() {
         }
         assert!(!log.contains("ERROR"));
     }
+}
+
+#[test]
+fn node_serves_and_stops_while_nothing_reads_its_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let shell = |script: &str| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script, env!("CARGO_BIN_EXE_aspen")]).current_dir(&directory);
+        shell
+    };
+    output(&mut shell("mkfifo log")).unwrap();
+    let mut options = std::fs::File::options();
+    let mut pipe = options.read(true).write(true).open(directory.path().join("log")).unwrap();
+    rustix::io::ioctl_fionbio(&pipe, true).unwrap();
+    while pipe.write(b"x").is_ok() {}
+    let mut node =
+        Process::start(&mut shell(r#"exec "$0" node --data data --init 2> log"#)).unwrap();
+    output(&mut shell(r#""$0" --connect data put key value"#)).unwrap();
+    node.stop().unwrap();
+}
+
+#[test]
+fn json_log_contains_the_error_that_stops_a_node() {
+    let empty = tempfile::tempdir().unwrap();
+    let mut node = Command::new(env!("CARGO_BIN_EXE_aspen"));
+    node.args(["node", "--log=error", "--log-format=json", "--data"]).arg(empty.path());
+    let line: serde_json::Value = serde_json::from_slice(&node.output().unwrap().stderr).unwrap();
+    assert!(line["fields"]["message"].to_string().contains("does not contain an Aspen node"));
 }

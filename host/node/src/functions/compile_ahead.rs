@@ -182,6 +182,9 @@ pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
             compiled.ok_or(ErrorReply::Failed { reason: "the compiler crashed".into() })?;
         compiled.map_err(|error| {
             let reason = error.to_string();
+            if !error.is_rejection() && !is_canceled() {
+tracing::warn!(component = %manifest.component, "cannot compile an upload: {reason}");
+}
             if error.is_rejection() { bad(reason) } else { ErrorReply::Unavailable { reason } }
         })
     };

@@ -132,7 +132,12 @@ impl ShardedRaftNode {
             return Err(error);
         }
         spawn_tasks(&node.features, &timing, heartbeat);
-        tracing::info!(version = env!("CARGO_PKG_VERSION"), "node {} has started", node.id());
+        tracing::info!(
+            version = env!("CARGO_PKG_VERSION"),
+            cache_bytes,
+            "node {} has started",
+            node.id()
+        );
         Ok(node)
     }
 

@@ -1,7 +1,9 @@
-//! Logs the changes in a Raft group that an operator needs to know about.
+//! Logs the changes in Raft groups and among peers that an operator needs to know about.
 //!
 //! Guarantees that an idle or steadily loaded group logs nothing. Changes in quick succession may
 //! be reported as one.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_store::{Raft, TypeConfig};
@@ -9,7 +11,10 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
-use tracing::{error, info};
+use tokio::time::Instant;
+use tracing::{error, info, warn};
+
+use crate::limits::OUTAGE_LOG_DELAY;
 
 /// Logs leader and membership changes until the replica stops, and then any error that stopped it.
 pub fn log_events(shard: ShardId, raft: &Raft) {
@@ -52,6 +57,29 @@ async fn log_changes(
         }
         if changes.changed().await.is_err() {
             return;
+        }
+    }
+}
+
+/// Logs the start and the end of each peer's outage.
+#[derive(Default)]
+pub struct Outages {
+    since: BTreeMap<NodeId, Instant>,
+    logged: BTreeSet<NodeId>,
+}
+
+impl Outages {
+    /// Records the result of a ping.
+    pub fn observe(&mut self, peer: NodeId, has_responded: bool) {
+        if has_responded {
+            self.since.remove(&peer);
+            if self.logged.remove(&peer) {
+                info!("node {peer} is responding again");
+            }
+        } else if self.since.entry(peer).or_insert_with(Instant::now).elapsed() >= OUTAGE_LOG_DELAY
+            && self.logged.insert(peer)
+        {
+            warn!("node {peer} is not responding; `aspen status` shows the affected shards");
         }
     }
 }

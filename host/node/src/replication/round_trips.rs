@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::{HEARTBEAT_ROUND_TRIPS, PING_HEARTBEATS, PINGS_MAX, TIMING_CONFIRMATIONS};
 use crate::peer::Measurement;
+use crate::replication::events::Outages;
 use crate::replication::local_node::LocalNode;
 use crate::replication::system;
 
@@ -31,11 +32,12 @@ const ROUND_TRIP_KEY: &str = "round-trip";
 pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
     let mut busy = BTreeSet::new();
     let mut running = FuturesUnordered::new();
-    let mut responsive = BTreeMap::new();
+    let mut outages = Outages::default();
     while let Some(node) = node.upgrade() {
         let mut changes = node.map_changes();
         let net = node.opener().net(ShardId::SYSTEM);
         let peers = peers(&node);
+        let is_member = node.map().placement.nodes.contains_key(&node.id());
         drop(node);
         net.timing.update(|known| known.peers.retain(|id, _| peers.contains_key(id)));
         for (id, address) in peers.into_iter().filter(|(id, _)| busy.insert(*id)) {
@@ -52,11 +54,9 @@ pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
                 _ = &mut next_round => break,
             };
             busy.remove(&id);
-            match (responsive.insert(id, measured.is_some()), &measured) {
-                (Some(true), None) => tracing::warn!("node {id} has stopped responding"),
-                (None, None) => tracing::info!("node {id} is not responding yet"),
-                (Some(false), Some(_)) => tracing::info!("node {id} is responding"),
-                _ => {}
+            // The members do not respond to a node that has been removed.
+            if is_member {
+                outages.observe(id, measured.is_some());
             }
             net.timing.update(|known| {
                 known.peers.remove(&id);

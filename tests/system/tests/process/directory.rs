@@ -40,7 +40,8 @@ fn process_directory_of_a_removed_node_is_refused() {
     member.interrupt();
     let server = Server::start(&["node", "--data", path(&old)]);
     let _member = Server::start(&["node", "--data", path(&first)]);
-    server.says("node n2 ");
+    // The node reports that it was removed from, or is no longer a member of, its cluster.
+    server.says(" its cluster");
 }
 
 #[test]

@@ -143,7 +143,7 @@ fn process_txn_reads_files_and_standard_input() {
     let mut command = aspen(&node.dir);
     command.arg("txn").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
-    child.stdin.take().unwrap().write_all(b"get a\nput b 1\n").unwrap();
+    child.stdin.take().unwrap().write_all(b"get a\nadd b 1\n").unwrap();
     let (code, _, errors) = reported(child.wait_with_output().unwrap());
     assert_eq!(code, 2);
     assert!(errors.starts_with("aspen: line 2: expected read, unchanged, if,"), "{errors}");

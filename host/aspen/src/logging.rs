@@ -1,0 +1,66 @@
+//! Sets up the log on standard error.
+//!
+//! Guarantees that a closed, full or stalled standard error never stops a server. It loses lines
+//! instead. See `docs/operations/logs.md` for the events.
+
+use std::io::IsTerminal;
+use std::sync::Arc;
+
+use aspen_core::sync::Mutex;
+use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
+
+use crate::cli::{Cli, Command, LogFormat};
+use crate::failure::Failure;
+
+/// The default log filter for libraries. openraft reports routine events as errors, such as an
+/// unreachable peer or a request to a stopping replica, and iroh reports its socket closing at
+/// exit. Aspen logs the events that matter itself.
+const LIBRARY_LOG: &str = "error,openraft=off,iroh::socket=off";
+
+/// The lines that a server buffers while standard error is blocked: a few megabytes.
+const BUFFERED_LINES_MAX: usize = 16_384;
+
+/// A handle to the process's log.
+#[derive(Clone, Debug)]
+pub struct Log(Arc<Mutex<Option<WorkerGuard>>>);
+
+impl Log {
+    /// Installs the log. Fails if the filter is invalid.
+    pub fn start(cli: &Cli) -> Result<Log, Failure> {
+        let wanted = cli.log.clone().or_else(|| std::env::var("RUST_LOG").ok());
+        let invalid =
+            |error| Failure::usage(format!("--log or RUST_LOG is not a valid filter: {error}"));
+        let filter =
+            EnvFilter::try_new(wanted.unwrap_or_else(|| default_filter(cli))).map_err(invalid)?;
+        let has_colors = std::io::stderr().is_terminal()
+            && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
+        let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(has_colors);
+        let (writer, guard) = if matches!(cli.command, Command::Node(_) | Command::Dev(_)) {
+            let builder = NonBlockingBuilder::default().buffered_lines_limit(BUFFERED_LINES_MAX);
+            let (writer, guard) = builder.finish(std::io::stderr());
+            (BoxMakeWriter::new(writer), Some(guard))
+        } else {
+            (BoxMakeWriter::new(std::io::stderr), None)
+        };
+        // Reporting a failed write would panic, because it uses standard error too.
+        let log = log.with_writer(writer).log_internal_errors(false);
+        match cli.log_format {
+            LogFormat::Text => log.init(),
+            LogFormat::Json => log.json().init(),
+        }
+        Ok(Log(Arc::new(Mutex::new(guard))))
+    }
+
+    /// Waits up to a second for the buffered lines to be written. Later lines may be lost.
+    pub fn finish(&self) {
+        *self.0.lock() = None;
+    }
+}
+
+/// Only a production node logs routine events. Functions' log lines could flood its log.
+fn default_filter(cli: &Cli) -> String {
+    let level = if matches!(cli.command, Command::Node(_)) { "info" } else { "warn" };
+    format!("{LIBRARY_LOG},aspen={level},aspen::function=off")
+}
