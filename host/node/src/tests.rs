@@ -96,6 +96,14 @@ async fn cut_off_node(directory: &Path) -> Arc<ShardedRaftNode> {
 }
 
 async fn cut_off_node_with(directory: &Path, clock: Clock) -> Arc<ShardedRaftNode> {
+    node_on(directory, clock, Arc::new(NoNetwork(address("07")))).await
+}
+
+async fn node_on(
+    directory: &Path,
+    clock: Clock,
+    transport: Arc<dyn Transport>,
+) -> Arc<ShardedRaftNode> {
     let identity = Identity::new(1, NodeId::new(2), 1, address("07"));
     let log = aspen_store::Log::open(directory.join("log"), identity.store()).unwrap();
     let states = directory.into();
@@ -163,14 +171,6 @@ async fn node_timestamps_no_entry_before_checking_its_clock() {
 
 /// Starts a single node, and then stores a map in which its shard also has an unreachable replica.
 async fn node_with_a_new_peer(directory: &Path, clock: Clock) -> Arc<ShardedRaftNode> {
-    node_on(directory, clock, Arc::new(NoNetwork(address("07")))).await
-}
-
-async fn node_on(
-    directory: &Path,
-    clock: Clock,
-    transport: Arc<dyn Transport>,
-) -> Arc<ShardedRaftNode> {
     let node = cut_off_node_with(directory, clock).await;
     let members = [(NodeId::new(2), address("07")), (NodeId::new(3), address("08"))];
     node.initialize(&members[..1]).await.unwrap();
