@@ -105,7 +105,11 @@ fn bomb_within_the_limits_hits_the_compile_timeout() {
 
 #[test]
 fn bomb_within_the_limits_hits_the_compiler_memory_cap() {
-    let apart = CompileCheck::new(ASPEN, "compile-check").with_limits(60, 160);
+    // The limit includes the binary, so find the smallest one that a harmless component needs.
+    let mut checks = (64..COMPILE_MEMORY_MIB).step_by(16).map(|mib| apart().with_limits(60, mib));
+    let fits =
+        |check: &CompileCheck| run(check.clone(), Level::Speed, &component(""), &|| false).is_ok();
+    let apart = checks.find(fits).unwrap();
     let error = run(apart, Level::Speed, &hard(24), &|| false).unwrap_err();
     assert!(matches!(error, CompileError::TooLarge { .. }), "{error}");
 }

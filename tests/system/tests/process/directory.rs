@@ -6,10 +6,10 @@ use std::process::Command;
 
 use crate::server::{ASPEN, Server, path, reported, run};
 
-/// Starts a node that must fail, and returns its exit code and stderr.
+/// Starts a node that must fail, and returns its exit code and stderr without routine events.
 fn refused(args: &[&str]) -> (i32, String) {
     let (code, _, errors) = reported(Command::new(ASPEN).arg("node").args(args).output().unwrap());
-    (code, errors)
+    (code, Vec::from_iter(errors.lines().filter(|line| !line.contains(" INFO "))).join("\n"))
 }
 
 fn copy(from: &Path, to: &Path) {
