@@ -240,7 +240,7 @@ fn process_audit_log_records_each_change_once_and_counts_denials() {
     assert_eq!(events("change").len(), wanted.len() + 2);
     let started = Instant::now();
     while events("unauthenticated").is_empty() {
-        assert!(started.elapsed() < Duration::from_secs(90), "no stranger is recorded");
+        assert!(started.elapsed() < Duration::from_secs(90), "no unknown key is recorded");
     }
     let denials = events("denial").into_iter();
     let denials =
