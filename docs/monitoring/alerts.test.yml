@@ -86,3 +86,59 @@ tests:
             exp_annotations:
               summary: Health check replica_stalled is failing.
               remedy: Run `aspen status` for the affected nodes and the recommended action.
+  - interval: 1m
+    input_series:
+      - series: aspen_jobs_failed
+        values: 0 0 1 1
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: AspenJobFailed
+      - eval_time: 3m
+        alertname: AspenJobFailed
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              summary: A schema change has failed and was undone.
+              remedy: Run `aspen table jobs`. Deploy again, or dismiss it with `aspen table cancel`.
+  - interval: 1m
+    input_series:
+      - series: aspen_jobs_stalled_seconds
+        values: 300 300 301 301
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: AspenJobStalled
+      - eval_time: 3m
+        alertname: AspenJobStalled
+        exp_alerts:
+          - exp_labels: {severity: page}
+            exp_annotations:
+              summary: A schema change has made no progress for five minutes.
+              remedy: Run `aspen cluster doctor` for the error that the job is retrying.
+  - interval: 1m
+    input_series:
+      - series: aspen_timers_failed
+        values: 0 0 1 1
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: AspenTimersFailing
+      - eval_time: 3m
+        alertname: AspenTimersFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              summary: The last run of some timers failed.
+              remedy: Run `aspen function timer list --failed`.
+  - interval: 1m
+    input_series:
+      - series: aspen_timers_overdue_seconds
+        values: 300 300 301 301
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: AspenTimersOverdue
+      - eval_time: 3m
+        alertname: AspenTimersOverdue
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              summary: Timers are more than five minutes overdue.
+              remedy: Check whether they are paused, or their authors have exceeded a budget.

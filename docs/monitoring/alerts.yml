@@ -51,6 +51,34 @@ groups:
         annotations:
           summary: The continuous backup is more than five minutes behind.
           remedy: Restart `aspen backup follow` before change log retention expires.
+      - alert: AspenJobFailed
+        expr: aspen_jobs_failed > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: A schema change has failed and was undone.
+          remedy: Run `aspen table jobs`. Deploy again, or dismiss it with `aspen table cancel`.
+      - alert: AspenJobStalled
+        expr: aspen_jobs_stalled_seconds > 300
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: A schema change has made no progress for five minutes.
+          remedy: Run `aspen cluster doctor` for the error that the job is retrying.
+      - alert: AspenTimersFailing
+        expr: aspen_timers_failed > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: The last run of some timers failed.
+          remedy: Run `aspen function timer list --failed`.
+      - alert: AspenTimersOverdue
+        expr: aspen_timers_overdue_seconds > 300
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: Timers are more than five minutes overdue.
+          remedy: Check whether they are paused, or their authors have exceeded a budget.
       - alert: AspenCheckFails
         expr: aspen_check_problems > 0
         for: 2m

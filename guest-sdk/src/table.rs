@@ -18,6 +18,17 @@
 //! });
 //! ```
 //!
+//! A count has no sum:
+//!
+//! ```compile_fail,E0599
+//! #[derive(aspen_guest::Table)]
+//! #[table(tag = team, key = id)]
+//! #[count(per_hours = hours)]
+//! struct Task { team: String, id: u64, hours: u32 }
+//!
+//! Task::per_hours("a").sum();
+//! ```
+//!
 //! | attribute | meaning |
 //! |---|---|
 //! | `#[table(tag = a, key = (b, c))]` | the primary key; `key` may be one field, or omitted |
@@ -28,6 +39,7 @@
 //! | `#[count(name = a)]`, `#[sum(name = a, of = b)]` | totals per group; `= a` may be omitted |
 //! | `#[index(name = a, global)]` | partitions any of these by `a` instead of by the tag |
 //! | `#[column(default = 0)]` | on a field: its value in rows that were written without it |
+//! | `#[column(renamed_from = "old")]` | on a field: its name in earlier releases |
 //!
 //! Besides the methods of [`Table`], the struct gets these functions:
 //!

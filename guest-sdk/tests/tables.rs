@@ -168,6 +168,19 @@ fn iterator_sees_writes_ahead_of_it() {
 }
 
 #[test]
+fn iterator_visits_each_row_once_although_the_loop_moves_and_adds_rows() {
+    entries(3).run(|| {
+        for row in Entry::by_rank(0).range(..100) {
+            Entry { rank: row.rank + 10, ..row }.update().unwrap();
+        }
+        for row in Entry::scan(0) {
+            Entry { id: row.id + 3, rank: row.rank + 10, ..row }.insert().unwrap();
+        }
+        assert_eq!(Vec::from_iter(Entry::scan(0).map(|row| row.rank)), [11, 12, 13, 21, 22, 23]);
+    });
+}
+
+#[test]
 fn rejected_write_changes_nothing_even_if_the_call_commits() {
     let mut shard = entries(2);
     let before = shard.scan("");

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use aspen_client::{Client, Error, Item, KeyRange, ReadAt, ScanOptions, Val};
+use aspen_client::{Client, Error, Item, KeyRange, ReadAt, ScanOptions, TransactionBuilder, Val};
+use aspen_core::placement::descriptor_key;
 use aspen_tables::component::append_schemas;
-use aspen_tables::descriptor::{Descriptor, IndexDescriptor, IndexState};
+use aspen_tables::descriptor::{Descriptor, IndexDescriptor, TableState};
 use aspen_tables::guest::Operation;
 use aspen_tables::schema::{IndexKind, Schema};
 use aspen_tables::tuple;
@@ -44,14 +45,21 @@ pub fn schema(version: u32, indexes: &[&str]) -> Schema {
             (version > 1).then(|| json!({"export": "aspen-migrate", "fields": fields("price")})),
     });
     let mut schema = Schema::parse(schema.to_string().as_bytes()).unwrap();
+    schema.fields[4].renamed_from.extend((version > 1).then(|| "price".into()));
     schema.indexes.retain(|index| indexes.contains(&index.name.as_str()));
     schema
 }
 
 /// Returns a component that declares the table and forwards operations to the host.
 pub fn component(schema: &Schema) -> Bytes {
+    edited_component(schema, "", "")
+}
+
+/// Like [`component`], with one replacement in its source.
+pub fn edited_component(schema: &Schema, from: &str, to: &str) -> Bytes {
     let text = include_str!("../../host/functions/tests/guest/tables.wat");
-    let mut component = wat::parse_str(text).unwrap();
+    assert!(text.contains(from));
+    let mut component = wat::parse_str(text.replacen(from, to, 1)).unwrap();
     append_schemas(&mut component, &schema.to_json());
     component.into()
 }
@@ -98,23 +106,61 @@ pub async fn execute(
     Ok(output(client.call(ITEM, "execute", shop(id), &args(operation, input)).await?.value))
 }
 
+/// Keeps a job from copying rows on the shards other than the first, by giving them descriptors
+/// with a later revision.
+pub async fn stall_jobs(client: &Client) {
+    let mut table = client.tables().describe(ITEM).await.unwrap();
+    table.revision += 1000;
+    store_copies(client, &table).await;
+}
+
+/// Undoes [`stall_jobs`].
+pub async fn release_jobs(client: &Client) {
+    store_copies(client, &client.tables().describe(ITEM).await.unwrap()).await;
+}
+
+/// Waits until a job is retrying an error, and returns its number.
+pub async fn stalled_job(client: &Client) -> u64 {
+    loop {
+        let jobs = client.tables().jobs().await.unwrap();
+        if let Some(job) = jobs.iter().find(|job| job.error.is_some()) {
+            return job.id;
+        }
+    }
+}
+
+async fn store_copies(client: &Client, table: &Descriptor) {
+    let keys = client.router().all().skip(1).map(|shard| descriptor_key(ITEM, shard).unwrap());
+    let all = keys.fold(TransactionBuilder::new(), |all, key| all.write(key, table.encode()));
+    client.forced().commit(all.build().unwrap()).await.unwrap();
+}
+
 /// Asserts that, in one snapshot, every index that any shard may read matches the rows. Returns the
 /// values of the rows by id.
 pub async fn audit(client: &Client) -> Result<BTreeMap<u32, Vec<Value>>, Error> {
     let options = ScanOptions::default().at(ReadAt::Snapshot);
     let items = client.scan_all(KeyRange::prefix("@table/item/"), options).await?;
-    let rows: Vec<_> = under(&items, "row/").map(|(key, value)| (key, record(value))).collect();
+    let shadows: BTreeMap<_, _> = under(&items, "new/").collect();
+    let mut rows = vec![];
     let mut copies: Vec<_> =
         under(&items, "schema/").map(|(_, it)| Descriptor::decode(ITEM, it).unwrap()).collect();
+    copies.sort_by_key(|table| table.revision);
     copies.dedup();
+    let is_live = copies.iter().all(Descriptor::is_live);
     for table in &copies {
-        assert!(copies.iter().all(|it| it.epoch <= table.epoch + 1), "tables: a shard is behind");
-        for index in table.indexes.iter().filter(|it| it.state == IndexState::Readable) {
-            audit_index(&items, &rows, index);
-        }
-        let is_migrated = table.version > 1 && table.migration.is_none();
-        let has_old_rows = rows.iter().any(|(_, row)| row.get("cents").is_none());
-        assert!(!(is_migrated && has_old_rows), "tables: a migration skipped a row");
+        let current = |(key, value)| match record(value) {
+            row if integer(row.get("$").unwrap()) >= table.since.into() => (key, row),
+            _ => (key, record(shadows.get(key).expect("tables: a migration skipped a row"))),
+        };
+        rows = under(&items, "row/").map(current).collect();
+        table.indexes.iter().filter(|_| is_live).for_each(|it| audit_index(&items, &rows, it));
+    }
+    if let [table @ Descriptor { state: TableState::Ready, .. }] = &copies[..] {
+        let indexes =
+            table.indexes.iter().map(|it| format!("index/{}/{:x}/", it.index.name, it.since));
+        let parts = indexes.chain(["row/", "schema/", "sequence/"].map(String::from));
+        let expected: usize = parts.map(|part| under(&items, &part).count()).sum();
+        assert_eq!(items.len(), expected, "tables: a job left keys behind");
     }
     let values = |(_, row): (_, Value)| {
         let names = ["shop", "id", "color", "code", "price", "cents"];
@@ -128,7 +174,10 @@ fn audit_index(items: &[Item], rows: &[(&[u8], Value)], entry: &IndexDescriptor)
     let (index, name) = (&entry.index, &entry.index.name);
     let (mut entries, mut groups) = (vec![], BTreeMap::<_, [i128; 2]>::new());
     for (pointer, row) in rows {
-        let field = |name: &str| row.get(name).expect("tables: a row lacks an indexed field");
+        let field = |name: &str| {
+            let former = || row.get("price").filter(|_| name == "cents");
+            row.get(name).or_else(former).expect("tables: a row lacks an indexed field")
+        };
         let (tag, id) = pointer.split_at("{s0}".len());
         // Tests avoid the values that need escaping in a tag.
         let mut key = if index.global { b"{".to_vec() } else { tag.to_vec() };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use aspen_client::tables::JobPhase;
 use aspen_client::tables::SchemaEvent;
 use aspen_client::{Client, Val};
 use aspen_testbed::Cluster;
@@ -87,7 +88,7 @@ async fn work(
     Ok(done)
 }
 
-/// Uploads the component that declares the index. Notifies `building` once some rows are indexed.
+/// Uploads the component that declares the index. Notifies `building` once the build has started.
 async fn add_index(
     client: &Client,
     reports: Vec<u8>,
@@ -97,10 +98,11 @@ async fn add_index(
     reach(bar, 10).await;
     let observer = |event: SchemaEvent<'_>| match event {
         SchemaEvent::Planned { table, change } => log(bar, &format!("table {table}: {change}")),
-        SchemaEvent::Rewritten { .. } => building.notify_one(),
+        SchemaEvent::Job(job) if job.phase > JobPhase::Planning => building.notify_one(),
         _ => {}
     };
     client.functions().observed(&observer).upload("sales-report", reports).await?;
+    building.notify_one();
     log(bar, "the index is complete, and sales-report is active");
     Ok(())
 }

@@ -45,10 +45,17 @@ pub(crate) fn row(input: &DeriveInput) -> Result<TokenStream> {
         let mut close = "}".to_string();
         for attribute in field.attrs.iter().filter(|it| it.path().is_ident("column")) {
             attribute.parse_nested_meta(|option| {
-                if !option.path.is_ident("default") {
-                    return Err(option.error("expected `default = VALUE`"));
-                }
-                close = format!(",\"default\":{}}}", literal(&option.value()?.parse()?)?);
+                let entry = if option.path.is_ident("default") {
+                    format!("\"default\":{}", literal(&option.value()?.parse()?)?)
+                } else if option.path.is_ident("renamed_from") {
+                    let name: LitStr = option.value()?.parse()?;
+                    format!("\"renamed_from\":[{}]", quoted(&name.value()))
+                } else {
+                    return Err(
+                        option.error("expected `default = VALUE` or `renamed_from = \"NAME\"`")
+                    );
+                };
+                close = format!(",{entry}{close}");
                 Ok(())
             })?;
         }

@@ -234,7 +234,8 @@ fn selector(
     let name = index.map(|index| index.name.unraw().to_string());
     let name = name.map_or(quote!(None), |name| quote!(Some(#name)));
     let item = match index.map(|index| index.kind) {
-        Some("count" | "sum") => quote!(#sdk::Groups<Self>),
+        Some("count") => quote!(#sdk::Groups<Self, false>),
+        Some("sum") => quote!(#sdk::Groups<Self, true>),
         _ => quote!(Self),
     };
     let doc = format!("Selects by `{}`.", names(fields.iter().copied()));

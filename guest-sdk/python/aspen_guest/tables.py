@@ -14,8 +14,9 @@ Declare tables and indexes at the top level of a module, so that the build finds
 `F32` select the other widths.
 """
 
+import itertools
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Annotated, Any, Generic, Self, TypeVar, get_type_hints
 
 from componentize_py_types import Err
@@ -42,6 +43,9 @@ _GET, _INSERT, _UPDATE, _UPSERT, _DELETE, _SCAN, _TOTAL, _NEXT_ID = _host.Operat
 _PAGE_GROWTH, _PAGE_MAX = 4, 256
 
 _declared: "list[Table[Any]]" = []
+
+# The numbers by which the host recognizes the pages of one iteration.
+_iterators = itertools.count()
 
 
 class TableError(Exception):
@@ -83,11 +87,13 @@ class Table(Generic[Row]):
         name: str | None = None,
         version: int = 1,
         migrate: Callable[[Any], Row] | None = None,
+        renamed_from: Mapping[str, str] | None = None,
     ) -> None:
         """Declares a table whose primary key is the field `tag`, followed by the fields in `key`.
 
         `name` defaults to the name of the dataclass in snake case. `migrate` converts a row of the
         previous version; its parameter must be annotated with that version's dataclass.
+        `renamed_from` maps the names of fields to their names in earlier releases.
         """
         self.name = _snake_case(row.__name__) if name is None else name
         """The name of the table in the cluster."""
@@ -101,6 +107,9 @@ class Table(Generic[Row]):
             "fields": self._row.schema,
             "indexes": [],
         }
+        for field, former in (renamed_from or {}).items():
+            at = self._row.names.index(self._row.stored_name(field))
+            self._row.schema[at]["renamed_from"] = [former]
         if migrate is not None:
             hints = [hint for it, hint in get_type_hints(migrate).items() if it != "return"]
             if not hints:
@@ -239,8 +248,10 @@ class _Selection:
 class Select(_Selection, Generic[Row]):
     """An iterable of rows, in the order of the index and then of the primary key. It is immutable.
 
-    Rows are fetched on demand, so limit the iteration on data that grows. An iteration sees the
-    call's writes ahead of its position: a row that an update moves there is visited again.
+    Rows are fetched on demand, so limit the iteration on data that grows. An iteration visits each
+    row that was selected when it started, once and with its current values, unless the call has
+    since deleted it or moved it out of the selection. Reading raises `InvalidError` if a range is
+    reversed or on an enum, or if a cursor is from another selection.
     """
 
     _table: Table[Row]
@@ -282,8 +293,9 @@ class Select(_Selection, Generic[Row]):
 
     def __iter__(self) -> Iterator[Row]:
         table, more, limit, cursor = self._table, True, 1, self._cursor
+        iterator = next(_iterators)
         while more:
-            more, found = self._request(_SCAN, self._reverse, limit, cursor)
+            more, found = self._request(_SCAN, self._reverse, limit, cursor, iterator)
             limit, writes = min(limit * _PAGE_GROWTH, _PAGE_MAX), table._writes
             for cursor, is_old, values in found:
                 yield table._load(is_old, values)

@@ -153,6 +153,6 @@ pub(super) fn execute<T: Table>(
 }
 
 #[expect(clippy::panic, reason = "only a hand-written `Column` can differ from its declared type")]
-pub(super) fn or_abort<T>(result: Result<T, impl Display>) -> T {
+fn or_abort<T>(result: Result<T, impl Display>) -> T {
     result.unwrap_or_else(|error| panic!("a column does not match its declared type: {error}"))
 }

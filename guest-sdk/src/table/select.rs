@@ -1,19 +1,23 @@
 //! [`Select`]: a range of a primary key or an index.
 
+use std::cell::Cell;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 
 use serde::Serialize;
 
 use super::column::{Argument, Bytes, Column};
-use super::row::{Decoder, Encoder, Table, WRITES, execute, or_abort};
+use super::row::{Decoder, Encoder, Table, WRITES, execute};
 use crate::imports::Operation;
 
 /// An iterator over the selected rows, in the order of the index and then of the primary key.
 /// `Next` lists the types of the fields that can still narrow the selection.
 ///
-/// Rows are fetched on demand, so use `take(n)` on data that grows. The iterator sees the call's
-/// writes ahead of its position: a row that an update moves there is visited again.
+/// Rows are fetched on demand, so use `take(n)` on data that grows. The iterator visits each row
+/// that was selected when it started, once and with its current values, unless the call has since
+/// deleted it or moved it out of the selection.
+///
+/// The call faults if a range is reversed or on an enum, or if a cursor is from another selection.
 #[derive(Debug)]
 #[must_use]
 pub struct Select<T, Next> {
@@ -23,7 +27,12 @@ pub struct Select<T, Next> {
 
 /// The marker for a selection of the groups of a count or sum.
 #[derive(Debug)]
-pub struct Groups<T>(PhantomData<T>);
+pub struct Groups<T, const HAS_SUM: bool>(PhantomData<T>);
+
+thread_local! {
+    /// The number of iterators so far.
+    static ITERATORS: Cell<u64> = const { Cell::new(0) };
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -33,6 +42,8 @@ struct State {
     bounds: Option<Encoder>,
     reverse: bool,
     cursor: Option<Bytes>,
+    /// The number by which the host recognizes the pages of one iteration.
+    iterator: Option<u64>,
     page: Page,
 }
 
@@ -110,8 +121,8 @@ impl<T: Table, Next> Select<T, Next> {
         }
         if state.page.offset == state.page.encoded.len() && !state.page.is_last {
             let limit = limit(state.page.limit);
-            let input = state.request(7).value(&state.reverse).value(&limit).value(&state.cursor);
-            let encoded = or_abort(execute::<T>(Operation::Scan, input));
+            let input = state.request(8).value(&state.reverse).value(&limit).value(&state.cursor);
+            let encoded = select::<T>(Operation::Scan, input.value(&state.iterator));
             let mut header = Decoder(&encoded);
             let (_, more, _) = (header.array(), header.value::<bool>(), header.array());
             let offset = encoded.len() - header.0.len();
@@ -131,24 +142,27 @@ impl<T: Table, Next> Iterator for Select<T, Next> {
     type Item = T;
 
     fn next(&mut self) -> Option<T> {
+        self.state.iterator.get_or_insert_with(|| ITERATORS.replace(ITERATORS.get() + 1));
         // Pages start small, because a loop that writes discards the rest of each page.
         self.read(|previous| (previous * 4).clamp(1, 256))
     }
 }
 
-impl<T: Table, Next> Select<Groups<T>, Next> {
+impl<T: Table, Next> Select<Groups<T, true>, Next> {
+    /// Returns the sum over the selected groups. A `#[count]` does not have this method.
+    pub fn sum(self) -> i128 {
+        self.total().1
+    }
+}
+
+impl<T: Table, const HAS_SUM: bool, Next> Select<Groups<T, HAS_SUM>, Next> {
     /// Returns the number of rows in the selected groups, at the cost of scanning the groups.
     pub fn count(self) -> u64 {
         self.total().0.try_into().expect("a count is negative; run `aspen table check`")
     }
 
-    /// Returns the sum of a `#[sum]` over the selected groups.
-    pub fn sum(self) -> i128 {
-        self.total().1
-    }
-
     fn total(self) -> (i128, i128) {
-        Decoder(&or_abort(execute::<T>(Operation::Total, self.state.request(4)))).value()
+        Decoder(&select::<T>(Operation::Total, self.state.request(4))).value()
     }
 }
 
@@ -169,4 +183,10 @@ impl State {
         out.0.extend_from_slice(&bounds.0);
         out
     }
+}
+
+#[expect(clippy::panic, reason = "an iterator cannot return an error, and must not look empty")]
+fn select<T: Table>(operation: Operation, input: Encoder) -> Vec<u8> {
+    execute::<T>(operation, input)
+        .unwrap_or_else(|it| panic!("invalid selection of {}: {it}", T::NAME))
 }

@@ -167,7 +167,7 @@ impl Harness {
         let is_cross_shard = self.world.is_cross_shard;
         host::enter(mem::take(&mut self.world));
         let result = catch_unwind(AssertUnwindSafe(function));
-        self.world = World { is_cross_shard, ..host::leave() };
+        self.world = World { is_cross_shard, scans: Default::default(), ..host::leave() };
         (result, mem::take(&mut self.world.writes))
     }
 

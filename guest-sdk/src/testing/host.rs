@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::panic::resume_unwind;
 
 use aspen_tables::layout::TABLE_PREFIX;
+use aspen_tables::scans::Scans;
 use serde_json::json;
 
 use super::limits::{
@@ -45,6 +46,11 @@ pub(super) fn with<T>(use_world: impl FnOnce(&mut World) -> T) -> T {
         }
         use_world(world)
     })
+}
+
+/// Exchanges the running call's table iterators with `scans`. Does not count as a host call.
+pub(super) fn swap_scans(scans: &mut Scans) {
+    RUNNING.with_borrow_mut(|it| it.as_mut().map(|world| std::mem::swap(&mut world.scans, scans)));
 }
 
 fn check_key(key: &[u8]) {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use aspen_tables::descriptor::Descriptor;
 use aspen_tables::guest::{self, Operation};
 use aspen_tables::layout::Cell;
+use aspen_tables::scans::Scans;
 use aspen_tables::schema::Schema;
 use aspen_tables::store::{CallStore, Page, Store};
 use aspen_tables::{TableError, TableErrorKind};
@@ -35,7 +36,11 @@ pub(crate) fn execute(
             let table = NativeTable(Arc::new(Descriptor::new(&schema, 1)));
             (schema, table)
         });
-        guest::execute(table, schema, operation, input)
+        let mut scans = Scans::default();
+        host::swap_scans(&mut scans);
+        let result = guest::execute(table, &mut scans, schema, operation, input);
+        host::swap_scans(&mut scans);
+        result
     });
     result.inspect_err(|error| assert!(error.kind() != TableErrorKind::Corrupt, "{error}"))
 }

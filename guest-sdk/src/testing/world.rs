@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
+use aspen_tables::scans::Scans;
+
 use super::limits::{PAGE_BYTES, PAGE_ENTRIES_MAX, WRITES_BYTES_MAX, WRITES_MAX};
 use crate::prefix::prefix_end;
 use crate::record::{Item, Page, Versioned};
@@ -26,6 +28,8 @@ pub(super) struct World {
     pub first_key: Option<Vec<u8>>,
     /// Writes of the running call.
     pub writes: Writes,
+    /// The table iterators of the running call.
+    pub scans: Scans,
     /// Number of host calls remaining until the simulated crash.
     pub host_calls_left: Option<u64>,
     pub revision: u64,

@@ -1,18 +1,15 @@
 //! [`Descriptor`]: a table's registered schema, with the state of any change in progress.
 //!
-//! Every shard stores a copy, and a row is governed by the copy on its own shard. Each change
-//! increments the epoch, and each row records the epoch at which it was written, so the row alone
-//! determines which indexes contain it and which version of the row type it has.
-//!
-//! Guarantees that a decoded descriptor is consistent, although any client that may write the
-//! table's keys can store one. Out of scope: the transitions (`evolve.rs`).
+//! Every shard stores a copy, and a row is governed by the copy on its own shard. Guarantees that a
+//! decoded descriptor is consistent, although any client that may write the table's keys can store
+//! one. Out of scope: deriving the next schema (`evolve.rs`).
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::TableError;
-use crate::error::TableErrorKind::{self, Corrupt, Invalid, Pending};
-use crate::limits::INDEXES_MAX;
-use crate::schema::{Field, Index, Previous, check_fields, check_key, check_name, check_size};
+use crate::error::TableErrorKind::{self, Corrupt, Invalid};
+use crate::limits::{INDEXES_MAX, SCHEMA_BYTES_MAX};
+use crate::schema::{Field, Index, check_fields, check_key, check_name};
 
 /// A registered table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,28 +17,42 @@ use crate::schema::{Field, Index, Previous, check_fields, check_key, check_name,
 pub struct Descriptor {
     pub name: String,
     /// The number of changes to the descriptor. It keeps increasing if the table is recreated.
+    pub revision: u64,
+    /// The revision that introduced this schema. Each row records the epoch of its last write.
     pub epoch: u64,
     pub state: TableState,
     pub version: u32,
-    /// The epoch that created the table or started this version.
+    /// The epoch that created the table or introduced this version.
     pub since: u64,
     /// The fields that any component has declared for this version.
     pub fields: Vec<Field>,
+    /// The highest id that a field has had.
+    pub last_field_id: u32,
     /// The fields of the primary key, starting with the tag.
     pub key: Vec<String>,
+    /// The indexes, all of which are complete.
     pub indexes: Vec<IndexDescriptor>,
+    /// The schema to which rows are being copied, until the switch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub migration: Option<Migration>,
+    pub target: Option<Box<Descriptor>>,
 }
 
-/// The state of a table.
+/// The state of a table. The states of a schema change are named after the phases of its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TableState {
-    Live,
+    Ready,
+    /// Each write also leaves a change marker, so that its row is copied again.
+    Copying,
+    /// Writes are paused, and the table still has its old schema.
+    Draining,
+    /// Writes are paused until every shard has the new schema and component.
+    Switching,
+    /// Shadow rows are moved or deleted, and obsolete index entries are deleted.
+    Cleaning,
     /// The table's keys are being deleted.
     Dropping,
-    /// Only the descriptor remains, to preserve the epoch.
+    /// Only the descriptor remains, to preserve the revision.
     Dropped,
 }
 
@@ -50,38 +61,8 @@ pub enum TableState {
 #[serde(deny_unknown_fields)]
 pub struct IndexDescriptor {
     pub index: Index,
-    /// The epoch that added the index. It contains exactly the rows written since.
+    /// The epoch for which the index was built. It is part of the keys of the entries.
     pub since: u64,
-    pub state: IndexState,
-}
-
-/// The state of an index. All shards enter a state before any enters the next (Rae et al., "Online,
-/// Asynchronous Schema Change in F1", 2013).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum IndexState {
-    /// Write-only, while older rows are added.
-    Building,
-    Readable,
-    /// Write-only, until no shard reads it.
-    Retiring,
-    /// No longer maintained, while its entries are deleted.
-    Deleting,
-}
-
-/// A row migration in progress.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Migration {
-    /// The epoch that started the previous version.
-    pub previous_since: u64,
-    /// The fields of the previous version.
-    pub fields: Vec<Field>,
-    /// The alias whose component has the migration function.
-    pub alias: String,
-    pub function: Previous,
-    /// The fields that the function returns, in order.
-    pub output: Vec<String>,
 }
 
 impl Descriptor {
@@ -90,7 +71,8 @@ impl Descriptor {
     /// # Errors
     /// `Corrupt` if the bytes are not a valid descriptor of that table.
     pub fn decode(name: &str, bytes: &[u8]) -> Result<Descriptor, TableError> {
-        let parsed = check_size(bytes.len()).ok().and_then(|()| serde_json::from_slice(bytes).ok());
+        let bytes = Some(bytes).filter(|bytes| bytes.len() <= 2 * SCHEMA_BYTES_MAX);
+        let parsed = bytes.and_then(|bytes| serde_json::from_slice(bytes).ok());
         let valid = parsed.filter(|it: &Descriptor| it.name == name && it.validate().is_ok());
         valid.ok_or_else(|| Corrupt.error(format!("the stored schema of table {name} is corrupt")))
     }
@@ -104,55 +86,77 @@ impl Descriptor {
         check_name(&self.name)?;
         check_fields(&self.fields)?;
         check_key(&self.fields, &self.key)?;
-        // A migration may replace every index, so as many again may await deletion.
-        if self.maintained().count() > INDEXES_MAX || self.indexes.len() > 2 * INDEXES_MAX {
+        if self.indexes.len() > INDEXES_MAX {
             return Err(Invalid.error(format!("the limit is {INDEXES_MAX} indexes; drop one")));
         }
-        if self.epoch > i64::MAX as u64 || self.backfill_epoch() > Some(self.epoch) {
-            return Err(Invalid.error("the epoch is out of range"));
+        let is_ordered = [self.since, self.epoch, self.revision, i64::MAX as u64].is_sorted();
+        let is_foreign = |it: &Descriptor| it.name != self.name || it.target.is_some();
+        if !is_ordered
+            || self.last_field_id > i32::MAX as u32
+            || self.target.as_deref().is_some_and(is_foreign)
+        {
+            return Err(Invalid.error("the descriptor is inconsistent"));
         }
-        self.indexes.iter().try_for_each(|it| check_name(&it.index.name))?;
-        self.maintained().try_for_each(|it| it.index.validate(&self.fields))?;
-        let Some(migration) = &self.migration else { return Ok(()) };
-        check_fields(&migration.fields)?;
-        check_key(&migration.fields, &self.key)?;
-        let mut retained = self.maintained().filter(|it| it.since < self.since);
-        retained.try_for_each(|it| it.index.validate(&migration.fields))
+        self.indexes.iter().try_for_each(|it| it.index.validate(&self.fields))?;
+        self.target.iter().try_for_each(|target| target.validate())
     }
 
-    /// Returns the indexes that writes must update.
-    pub fn maintained(&self) -> impl Iterator<Item = &IndexDescriptor> {
-        self.indexes.iter().filter(|it| it.state != IndexState::Deleting)
+    /// Returns false if the table has been dropped.
+    pub fn is_live(&self) -> bool {
+        !matches!(self.state, TableState::Dropping | TableState::Dropped)
     }
 
-    /// Returns the index with this name, unless it is being dropped.
-    pub fn index(&self, name: &str) -> Option<&IndexDescriptor> {
-        self.maintained().find(|it| it.index.name == name && it.state != IndexState::Retiring)
+    /// Returns true if some rows may have the previous version, so that their shadows replace them.
+    pub fn has_stale_rows(&self) -> bool {
+        matches!(self.state, TableState::Switching | TableState::Cleaning)
+            && self.since == self.epoch
+            && self.version > 1
     }
 
-    /// Returns a complete index.
+    /// Returns the index with this name.
     ///
     /// # Errors
-    /// `Pending` if the index is being built, and `Schema` if it does not exist.
-    pub fn readable(&self, name: &str) -> Result<&IndexDescriptor, TableError> {
-        let table = &self.name;
-        match self.index(name) {
-            Some(index) if index.state == IndexState::Readable => Ok(index),
-            Some(_) => Err(Pending.error(format!("index {name} of {table} is being built"))),
-            None => Err(TableErrorKind::Schema.error(format!("{table} has no index {name}"))),
-        }
+    /// `Schema` if it does not exist.
+    pub fn index(&self, name: &str) -> Result<&IndexDescriptor, TableError> {
+        let missing = || TableErrorKind::Schema.error(format!("{} has no index {name}", self.name));
+        self.indexes.iter().find(|it| it.index.name == name).ok_or_else(missing)
     }
 
-    /// Returns the epoch that every row must reach before the pending index builds and migration
-    /// are complete, or `None` if there are none.
-    pub fn backfill_epoch(&self) -> Option<u64> {
-        let building = self.indexes.iter().filter(|it| it.state == IndexState::Building);
-        building.map(|it| it.since).chain(self.migration.iter().map(|_| self.since)).max()
+    /// Returns the indexes that this epoch added.
+    pub fn new_indexes(&self) -> impl Iterator<Item = &IndexDescriptor> {
+        self.indexes.iter().filter(|it| it.since == self.epoch)
     }
 
-    /// Returns the migration that a row written at `epoch` still needs.
-    pub fn migration_for(&self, epoch: u64) -> Option<&Migration> {
-        self.migration.as_ref().filter(|_| epoch < self.since)
+    /// Returns true if rows must be copied before the table can have the schema `target`.
+    pub fn needs_copy(&self, target: &Descriptor) -> bool {
+        self.is_live() && (target.version != self.version || target.new_indexes().count() > 0)
+    }
+
+    /// Returns the next revision, which starts copying rows to `target`.
+    #[must_use]
+    pub fn copying_to(&self, target: Descriptor) -> Descriptor {
+        Descriptor { target: Some(target.into()), ..self.entering(TableState::Copying) }
+    }
+
+    /// Returns the next revision, in another state. `Switching` adopts the target; the states that
+    /// follow it abandon the target.
+    #[must_use]
+    pub fn entering(&self, state: TableState) -> Descriptor {
+        let next = match (state, &self.target) {
+            (TableState::Copying | TableState::Draining, _) => self.clone(),
+            (TableState::Switching, Some(target)) => Descriptor::clone(target),
+            _ => Descriptor { target: None, ..self.clone() },
+        };
+        Descriptor { revision: self.revision + 1, state, ..next }
+    }
+
+    /// Returns the next revision, which lacks an index. Writes pause until no shard reads it.
+    #[must_use]
+    pub fn without_index(&self, name: &str) -> Descriptor {
+        let mut next = self.entering(TableState::Switching);
+        next.epoch = next.revision;
+        next.indexes.retain(|it| it.index.name != name);
+        next
     }
 }
 

@@ -1,25 +1,24 @@
-//! Schema changes: comparing a declaration with the registered table, and the resulting sequence of
-//! descriptors.
+//! Compares a declaration with the registered table, and derives the table's next schema.
 //!
-//! ```text
-//! add an index   Building -> rewrite older rows -> Readable
-//! drop an index  Readable -> Retiring -> Deleting -> delete its entries -> removed
-//! migrate        retire replaced indexes -> next version -> rewrite older rows -> done
-//! ```
-//!
-//! Guarantees that a version only gains fields and indexes through uploads, so all components that
-//! declare it can run together. Every step follows from the descriptor, so any client can resume a
-//! change. Out of scope: storing descriptors and rewriting rows (`aspen-client`).
+//! Guarantees that within a version, a table only gains fields, names, values and indexes. Stored
+//! rows therefore stay valid, and all components that declare the version can run together. Out of
+//! scope: copying rows (`shadow.rs`) and storing descriptors (`aspen-client`).
 
 use std::fmt::{self, Display};
 
-use crate::descriptor::{
-    Descriptor, IndexDescriptor, IndexState, Migration, TableState, unregistered,
-};
+use crate::descriptor::{Descriptor, IndexDescriptor, TableState, unregistered};
 use crate::error::{TableError, TableErrorKind};
-use crate::layout::{INDEXES, ROWS, SEQUENCES, index_prefix, prefix};
-use crate::schema::{Field, Index, Schema, check_size, field};
-use crate::types::list;
+use crate::layout::checksum;
+use crate::schema::{Field, Index, IndexKind, Schema, check_size, field};
+use crate::types::{Type, list};
+
+/// The effect of registering a declaration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    pub changes: Vec<Change>,
+    /// The table's next schema, or `None` if the declaration is registered already.
+    pub target: Option<Descriptor>,
+}
 
 /// One line of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,295 +26,347 @@ use crate::types::list;
 pub enum Change {
     Create,
     AddField(Field),
-    /// A migration changes the type of a field.
+    RenameField {
+        from: String,
+        to: String,
+    },
+    /// The type of a field is widened, or changed by a migration.
     AlterField {
         from: Field,
-        to: Field,
+        to: Type,
     },
+    /// The component does not declare a field. Its updates preserve the values.
+    KeepField(Field),
+    /// The component declares the type that a field had before it was widened.
+    KeepType(Field),
     /// A migration removes a field.
     DropField(Field),
+    /// The new version has a field, but the migration function does not read it.
+    ResetField(Field),
     AddIndex(Index),
-    /// A migration drops an index that the new version does not declare, or whose fields change.
+    /// A migration drops an index that the new version does not declare.
     DropIndex(Index),
     /// The component does not declare an index. It is maintained until it is dropped explicitly.
     KeepIndex(Index),
-    /// Rows are converted to this version once the component is active.
+    /// Rows are converted to this version, and all indexes are rebuilt.
     Migrate(u32),
-}
-
-/// The work that must be done before the next descriptor is stored.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Work {
-    /// Rewrite the rows that are older than this epoch.
-    Backfill(u64),
-    /// Delete the keys with these prefixes.
-    Delete(Vec<Vec<u8>>),
 }
 
 /// Returns the changes that registering `declared` makes.
 ///
 /// # Errors
-/// `Schema`, with the differences, if the declaration is incompatible with the table.
-pub fn plan(table: Option<&Descriptor>, declared: &Schema) -> Result<Vec<Change>, TableError> {
-    let Some(table) = table.filter(|table| table.state != TableState::Dropped) else {
-        return Ok(vec![Change::Create]);
-    };
-    // A misspelled optional field must not make a migration discard the stored values.
-    check(table, declared, |_| false)?;
-    let migrates = declared.version > table.version;
-    let mut changes = vec![];
-    for new in &declared.fields {
-        match field(&table.fields, &new.name) {
-            Ok(old) if old.ty == new.ty => {}
-            Ok(old) => changes.push(Change::AlterField { from: old.clone(), to: new.clone() }),
-            Err(_) => changes.push(Change::AddField(new.clone())),
+/// `Schema`, with the differences, if the declaration is incompatible with the table. `Invalid` if
+/// the table would exceed a limit.
+pub fn plan(table: Option<&Descriptor>, declared: &Schema) -> Result<Plan, TableError> {
+    let epoch = table.map_or(0, |table| table.revision) + 1;
+    let (changes, target) = match table.filter(|table| table.is_live()) {
+        None => (vec![Change::Create], Descriptor::new(declared, epoch)),
+        Some(table) => {
+            table.check(declared, Use::Registration)?;
+            (table.changes(declared), table.evolved(declared, epoch))
         }
+    };
+    if changes.iter().all(Change::is_note) {
+        return Ok(Plan { changes, target: None });
     }
-    let omitted = table.fields.iter().filter(|old| field(&declared.fields, &old.name).is_err());
-    changes.extend(omitted.filter(|_| migrates).cloned().map(Change::DropField));
-    let is_kept = |old: &IndexDescriptor| table.keeps(&old.index, declared);
-    for old in table.maintained().filter(|old| old.state != IndexState::Retiring && !is_kept(old)) {
-        // A corrected migration may omit an index that could not be built.
-        let drops = migrates || (table.migration.is_some() && old.state == IndexState::Building);
-        changes.push(if drops { Change::DropIndex } else { Change::KeepIndex }(old.index.clone()));
-    }
-    let added = declared.indexes.iter().filter(|new| !table.index(&new.name).is_some_and(is_kept));
-    changes.extend(added.cloned().map(Change::AddIndex));
-    if migrates || table.migration.is_some() {
-        changes.push(Change::Migrate(declared.version));
-    }
-    Ok(changes)
+    // Later steps make the revision and the state a few bytes longer.
+    let checked = target.validate().and_then(|()| check_size(target.encode().len() + 64));
+    checked.map_err(|error| error.within(&declared.name))?;
+    Ok(Plan { changes, target: Some(target) })
 }
 
-/// Returns the next descriptor on the way to `declared`, or `None` if it is registered. `alias`
-/// names the component that declares it.
-///
-/// # Errors
-/// As for [`plan`], and `Invalid` if the table would exceed a limit.
-pub fn register(
-    table: Option<&Descriptor>,
-    declared: &Schema,
-    alias: &str,
-) -> Result<Option<Descriptor>, TableError> {
-    let changes = plan(table, declared)?;
-    let next = match table.filter(|table| table.state == TableState::Live) {
-        Some(table) => table.changed(declared, changes, alias),
-        None => Descriptor::new(declared, table.map_or(0, |table| table.epoch) + 1),
-    };
-    if table.is_some_and(|table| table.successor() == next) {
-        return Ok(None);
+/// The purpose of a comparison.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Use {
+    Registration,
+    /// The declaration may be ahead of the descriptor, as it is in a historical query.
+    Call,
+}
+
+impl Change {
+    /// Returns the field whose stored values the change discards.
+    pub fn discarded(&self) -> Option<&Field> {
+        if let Self::DropField(field) | Self::ResetField(field) = self { Some(field) } else { None }
     }
-    // Later steps make the epoch and the states a few bytes longer.
-    let checked = next.validate().and_then(|()| check_size(next.encode().len() + 64));
-    checked.map(|()| Some(next)).map_err(|error| error.within(&declared.name))
+
+    fn is_note(&self) -> bool {
+        matches!(self, Self::KeepField(_) | Self::KeepType(_) | Self::KeepIndex(_))
+    }
 }
 
 impl Descriptor {
     /// Returns the descriptor of a new, empty table.
     pub fn new(declared: &Schema, epoch: u64) -> Descriptor {
         let Schema { name, version, fields, key, indexes, .. } = declared.clone();
-        let readable = |index| IndexDescriptor { index, since: epoch, state: IndexState::Readable };
-        let (state, indexes) = (TableState::Live, indexes.into_iter().map(readable).collect());
         Descriptor {
             name,
+            revision: epoch,
             epoch,
-            state,
+            state: TableState::Ready,
             version,
             since: epoch,
-            fields,
+            last_field_id: fields.len() as u32,
+            fields: fields.iter().zip(1..).map(|(it, id)| registered(it, Some(id), &[])).collect(),
             key,
-            indexes,
-            migration: None,
+            indexes: indexes
+                .into_iter()
+                .map(|index| IndexDescriptor { index, since: epoch })
+                .collect(),
+            target: None,
         }
     }
 
-    /// Checks that a function with this declaration may read the table. The declaration may be
-    /// ahead of the descriptor, as it is in a historical query.
+    /// Checks that a function with this declaration may read the table.
     ///
     /// # Errors
-    /// `Schema` if the table is dropped or the declaration is incompatible with it.
+    /// `Schema` if the table is dropped or the declaration is incompatible with it. `Pending` if
+    /// the function's component is about to be replaced.
     pub fn admit(&self, declared: &Schema) -> Result<(), TableError> {
-        if self.state != TableState::Live {
+        if !self.is_live() {
             return Err(unregistered(&declared.name));
         }
-        check(self, declared, |field| field.default_value().is_some())
+        self.check(declared, Use::Call).map_err(|error| match self.state {
+            TableState::Switching => TableErrorKind::Pending.error(error),
+            _ => error,
+        })
     }
 
-    /// Returns true if `declared` has one of this table's indexes, on fields of the same types.
-    pub(crate) fn keeps(&self, index: &Index, declared: &Schema) -> bool {
-        let ty = |fields, name| field(fields, name).ok().map(|field| &field.ty);
-        let mut names = index.fields.iter().chain(index.summed());
-        declared.indexes.contains(index)
-            && names.all(|name| ty(&self.fields, name) == ty(&declared.fields, name))
+    /// Returns the registered field that a declaration refers to.
+    pub fn field_of(&self, declared: &Field) -> Option<&Field> {
+        declared.position_in(&self.fields).map(|at| &self.fields[at])
     }
 
-    /// Returns the next step of a change in progress, and the descriptor to store after it. Every
-    /// shard must have this descriptor before the step starts.
-    pub fn next_step(&self) -> Option<(Work, Descriptor)> {
-        let mut next = self.successor();
-        let in_state = |state| self.indexes.iter().filter(move |index| index.state == state);
-        let work = if self.state == TableState::Dropping {
-            next.state = TableState::Dropped;
-            Work::Delete([ROWS, INDEXES, SEQUENCES].map(|part| prefix(&self.name, part)).into())
-        } else if in_state(IndexState::Retiring).count() > 0 {
-            next.advance(IndexState::Retiring, IndexState::Deleting);
-            Work::Delete(vec![])
-        } else if in_state(IndexState::Deleting).count() > 0 {
-            next.indexes.retain(|index| index.state != IndexState::Deleting);
-            let deleted = in_state(IndexState::Deleting);
-            Work::Delete(deleted.map(|index| index_prefix(&self.name, index)).collect())
-        } else {
-            next.advance(IndexState::Building, IndexState::Readable);
-            next.migration = None;
-            Work::Backfill(self.backfill_epoch()?)
-        };
-        Some((work, next))
+    /// Returns the registered fields that none of `declared` refers to.
+    fn omitted<'a>(&'a self, declared: &[Field]) -> Vec<&'a Field> {
+        let known: Vec<_> = declared.iter().filter_map(|it| it.position_in(&self.fields)).collect();
+        let all = self.fields.iter().enumerate();
+        all.filter(|(at, _)| !known.contains(at)).map(|(_, field)| field).collect()
     }
 
-    /// Returns the descriptor that starts dropping the selected indexes, or `None` if there are
-    /// none.
-    pub fn drop_indexes(&self, select: impl Fn(&IndexDescriptor) -> bool) -> Option<Descriptor> {
-        let mut next = self.successor();
-        for index in next.indexes.iter_mut().filter(|index| index.state != IndexState::Deleting) {
-            if select(index) {
-                index.state = IndexState::Retiring;
+    /// Returns the registered name of one of `fields`.
+    fn name_of(&self, fields: &[Field], name: &str) -> String {
+        let found = field(fields, name).ok().and_then(|it| self.field_of(it));
+        found.map_or(name, |it| &it.name).into()
+    }
+
+    /// Returns an index on some of `fields`, with their registered names.
+    fn index_of(&self, fields: &[Field], index: &Index) -> Index {
+        let mut index = index.clone();
+        let summed = if let IndexKind::Sum(name) = &mut index.kind { Some(name) } else { None };
+        for name in index.fields.iter_mut().chain(&mut index.descending).chain(summed) {
+            *name = self.name_of(fields, name);
+        }
+        index
+    }
+
+    fn changes(&self, declared: &Schema) -> Vec<Change> {
+        let previous = declared.previous.as_ref().filter(|_| declared.version > self.version);
+        let migrates = previous.is_some();
+        let unread = previous.map_or(vec![], |it| self.omitted(&it.fields));
+        let mut changes = vec![];
+        for new in &declared.fields {
+            let Some(old) = self.field_of(new) else {
+                changes.push(Change::AddField(new.clone()));
+                continue;
+            };
+            if new.renamed_from.contains(&old.name) {
+                changes.push(Change::RenameField { from: old.name.clone(), to: new.name.clone() });
             }
+            if old.ty != new.ty && (migrates || new.ty.covers(&old.ty)) {
+                changes.push(Change::AlterField { from: old.clone(), to: new.ty.clone() });
+            } else if old.ty != new.ty {
+                changes.push(Change::KeepType(old.clone()));
+            }
+            changes.extend(unread.contains(&old).then(|| Change::ResetField(old.clone())));
         }
-        (next.indexes != self.indexes).then_some(next)
+        let omitted = self.omitted(&declared.fields).into_iter().cloned();
+        changes.extend(omitted.map(if migrates { Change::DropField } else { Change::KeepField }));
+        let is_same = |old: &Index, new| *old == self.index_of(&declared.fields, new);
+        let stored = || self.indexes.iter().map(|it| it.index.clone());
+        let omitted = stored().filter(|old| !declared.indexes.iter().any(|new| is_same(old, new)));
+        changes.extend(omitted.map(if migrates { Change::DropIndex } else { Change::KeepIndex }));
+        let added = declared.indexes.iter().filter(|new| !stored().any(|old| is_same(&old, new)));
+        changes.extend(added.cloned().map(Change::AddIndex));
+        changes.extend(migrates.then_some(Change::Migrate(declared.version)));
+        changes
     }
 
-    /// Returns the descriptor that starts dropping the table, or `None` if it is not live.
-    pub fn drop_table(&self) -> Option<Descriptor> {
-        let (state, indexes, migration) = (TableState::Dropping, vec![], None);
-        let next = Descriptor { state, indexes, migration, ..self.successor() };
-        (self.state == TableState::Live).then_some(next)
-    }
-
-    fn successor(&self) -> Descriptor {
-        Descriptor { epoch: self.epoch + 1, ..self.clone() }
-    }
-
-    fn advance(&mut self, from: IndexState, to: IndexState) {
-        self.indexes.iter_mut().filter(|it| it.state == from).for_each(|it| it.state = to);
-    }
-
-    fn changed(&self, declared: &Schema, changes: Vec<Change>, alias: &str) -> Descriptor {
-        let is_dropped =
-            |it: &IndexDescriptor| changes.contains(&Change::DropIndex(it.index.clone()));
-        if let Some(next) = self.drop_indexes(is_dropped) {
-            return next;
+    fn evolved(&self, declared: &Schema, epoch: u64) -> Descriptor {
+        let migrates = declared.version > self.version;
+        let mut next = Descriptor { epoch, ..self.entering(TableState::Ready) };
+        if migrates {
+            next.version = declared.version;
+            next.since = epoch;
+            next.fields.clear();
+            next.indexes.clear();
         }
-        let mut next = self.successor();
-        let since = next.epoch;
-        for change in changes {
-            match change {
-                Change::AddField(field) => next.fields.push(field),
-                Change::AddIndex(index) => {
-                    next.indexes.push(IndexDescriptor {
-                        index,
-                        since,
-                        state: IndexState::Building,
-                    });
+        for new in &declared.fields {
+            match new.position_in(&self.fields) {
+                None => {
+                    next.last_field_id += 1;
+                    next.fields.push(registered(new, Some(next.last_field_id), &[]));
                 }
-                _ => {}
+                Some(at) if migrates => {
+                    let old = &self.fields[at];
+                    next.fields.push(registered(new, old.id, &old.members));
+                }
+                Some(at) => merge(&mut next.fields[at], new),
             }
         }
-        let Some(function) = declared.previous.clone() else { return next };
-        let (previous_since, fields) = match &self.migration {
-            Some(migration) => (migration.previous_since, migration.fields.clone()),
-            None if declared.version == self.version => return next,
-            None => {
-                next.advance(IndexState::Retiring, IndexState::Deleting);
-                (next.version, next.since) = (declared.version, since);
-                next.fields.clone_from(&declared.fields);
-                (self.since, self.fields.clone())
-            }
-        };
-        let output = declared.fields.iter().map(|field| field.name.clone()).collect();
-        next.migration =
-            Some(Migration { previous_since, fields, alias: alias.into(), function, output });
+        next.key = declared.key.iter().map(|name| next.name_of(&declared.fields, name)).collect();
+        let kept = next.indexes.iter().map(|it| (next.index_of(&self.fields, &it.index), it.since));
+        let added = declared.indexes.iter().filter(|it| next.index(&it.name).is_err());
+        let all = kept.chain(added.map(|it| (next.index_of(&declared.fields, it), epoch)));
+        next.indexes = all.map(|(index, since)| IndexDescriptor { index, since }).collect();
         next
     }
-}
 
-/// Selects the fields that a migration function may read although the rows lack them.
-type MayLack = fn(&Field) -> bool;
-
-fn check(table: &Descriptor, declared: &Schema, may_lack: MayLack) -> Result<(), TableError> {
-    let Some(reason) = conflict(table, declared, may_lack) else { return Ok(()) };
-    let message = format!("component is incompatible with table {}: {reason}", table.name);
-    Err(TableErrorKind::Schema.error(message))
-}
-
-/// Returns the reason why a declaration cannot be registered, with the remedy.
-fn conflict(table: &Descriptor, declared: &Schema, may_lack: MayLack) -> Option<String> {
-    let (name, current, wanted) = (&table.name, table.version, declared.version);
-    let key = |fields: &[Field], key: &[String]| {
-        let fields = key.iter().filter_map(|name| field(fields, name).ok());
-        list(fields.map(|field| format!("{}: {}", field.name, field.ty)))
-    };
-    let (old_key, new_key) = (key(&table.fields, &table.key), key(&declared.fields, &declared.key));
-    if table.state == TableState::Dropping || (wanted > current && table.migration.is_some()) {
-        Some(format!("an earlier change is unfinished; run `aspen table resume {name}`"))
-    } else if wanted < current {
-        Some(format!("it declares version {wanted} and cannot read rows of version {current}"))
-    } else if old_key != new_key {
-        Some(format!("the primary key ({old_key}) cannot become ({new_key}); use a new table"))
-    } else if wanted - current > 1 {
-        Some(format!("it declares version {wanted}; deploy version {} first", current + 1))
-    } else if wanted > current {
-        migration_conflict(&table.fields, declared, may_lack)
-    } else {
-        let pending = || migration_conflict(&table.migration.as_ref()?.fields, declared, may_lack);
-        field_conflict(table, declared).or_else(|| index_conflict(table, declared)).or_else(pending)
+    fn check(&self, declared: &Schema, purpose: Use) -> Result<(), TableError> {
+        let Some(reason) = self.conflict(declared, purpose) else { return Ok(()) };
+        let message = format!("component is incompatible with table {}: {reason}", self.name);
+        Err(TableErrorKind::Schema.error(message))
     }
-}
 
-fn field_conflict(table: &Descriptor, declared: &Schema) -> Option<String> {
-    let default = |field: &Field| field.default_value().map(|value| value.encode());
-    let mut differences = vec![];
-    for new in &declared.fields {
-        match field(&table.fields, &new.name) {
-            Ok(old) => {
-                let has_defaults = old.default.is_some() && new.default.is_some();
-                if old.ty != new.ty || (has_defaults && default(old) != default(new)) {
-                    differences.push(format!("`{old}` becomes `{new}`"));
-                }
+    /// Returns the reason why a declaration cannot be registered, with the remedy.
+    fn conflict(&self, declared: &Schema, purpose: Use) -> Option<String> {
+        let current = self.version;
+        let wanted = declared.version;
+        if wanted < current {
+            return Some(format!(
+                "it declares version {wanted} and cannot read rows of version {current}"
+            ));
+        }
+        if wanted - current > 1 {
+            return Some(format!(
+                "it declares version {wanted}; deploy version {} first",
+                current + 1
+            ));
+        }
+        self.name_conflict(declared).or_else(|| self.key_conflict(declared)).or_else(|| {
+            if wanted > current {
+                return self.migration_conflict(declared, purpose);
             }
-            Err(_) if default(new).is_some() => {}
-            Err(_) => differences.push(format!("`{new}` is added without a default")),
-        }
+            self.field_conflict(declared).or_else(|| self.index_conflict(declared))
+        })
     }
-    for old in &table.fields {
-        if field(&declared.fields, &old.name).is_err() && default(old).is_none() {
+
+    /// Declared and registered fields must correspond one to one.
+    fn name_conflict(&self, declared: &Schema) -> Option<String> {
+        let mut seen = vec![];
+        for new in &declared.fields {
+            let Some(old) = self.field_of(new).map(|it| &it.name) else { continue };
+            let mut found = new.names().filter_map(|name| field(&self.fields, name).ok());
+            if let Some(other) = found.find(|it| it.name != *old) {
+                return Some(format!("{} cannot be renamed to {old}, which exists", other.name));
+            }
+            if seen.contains(&old) {
+                return Some(format!("a former name of {old} cannot be reused; choose another"));
+            }
+            seen.push(old);
+        }
+        None
+    }
+
+    fn key_conflict(&self, declared: &Schema) -> Option<String> {
+        let fields = |fields: &[Field], key: &[String]| -> Vec<Field> {
+            key.iter().filter_map(|name| field(fields, name).ok().cloned()).collect()
+        };
+        let old = fields(&self.fields, &self.key);
+        let new = fields(&declared.fields, &declared.key);
+        let is_same = |(old, new)| self.field_of(new) == Some(old) && is_compatible(old, new);
+        (old.len() != new.len() || !old.iter().zip(&new).all(is_same)).then(|| {
+            format!(
+                "the primary key ({}) cannot become ({}); use a new table",
+                list(&old),
+                list(&new)
+            )
+        })
+    }
+
+    fn field_conflict(&self, declared: &Schema) -> Option<String> {
+        let default = |field: &Field| field.default_value().map(|value| value.encode());
+        let mut differences = vec![];
+        for new in &declared.fields {
+            match self.field_of(new) {
+                Some(old) => {
+                    let has_defaults = old.default.is_some() && new.default.is_some();
+                    if !is_compatible(old, new) || (has_defaults && default(old) != default(new)) {
+                        differences.push(format!("`{old}` becomes `{new}`"));
+                    }
+                }
+                None if default(new).is_some() => {}
+                None => differences.push(format!("`{new}` is added without a default")),
+            }
+        }
+        let mut remedy = "";
+        for old in self.omitted(&declared.fields).into_iter().filter(|old| default(old).is_none()) {
             differences.push(format!("`{old}` is removed"));
+            remedy = ", or use `renamed_from` to rename a field";
         }
+        let next = self.version.saturating_add(1);
+        (!differences.is_empty()).then(|| {
+            format!(
+                "{}; declare version {next} with a migration function{remedy}",
+                list(differences)
+            )
+        })
     }
-    let next = table.version.saturating_add(1);
-    (!differences.is_empty())
-        .then(|| format!("{}; declare version {next} with a migration function", list(differences)))
+
+    fn index_conflict(&self, declared: &Schema) -> Option<String> {
+        declared.indexes.iter().find_map(|new| {
+            let old = &self.index(&new.name).ok()?.index;
+            (*old != self.index_of(&declared.fields, new))
+                .then(|| format!("`{old}` becomes `{new}`; give the new index another name"))
+        })
+    }
+
+    fn migration_conflict(&self, declared: &Schema, purpose: Use) -> Option<String> {
+        let Some(previous) = &declared.previous else {
+            return Some(format!("rows of version {} need a migration function", self.version));
+        };
+        previous.fields.iter().find_map(|read| match self.field_of(read) {
+            Some(old) if is_compatible(old, read) => None,
+            Some(old) => {
+                Some(format!("the migration function reads `{read}`, but rows have `{old}`"))
+            }
+            None if purpose == Use::Call && read.default_value().is_some() => None,
+            // A misspelled optional field must not make a migration discard the stored values.
+            None => Some(format!(
+                "the migration function reads `{read}`, which rows do not have; correct its name, \
+                 or first deploy the component that adds it"
+            )),
+        })
+    }
 }
 
-fn index_conflict(table: &Descriptor, declared: &Schema) -> Option<String> {
-    declared.indexes.iter().find_map(|new| {
-        let old = &table.index(&new.name)?.index;
-        (old != new).then(|| format!("`{old}` becomes `{new}`; give the new index another name"))
-    })
+/// Returns true if a declaration widens a field, or has a type that the field has had. Any other
+/// narrower type is a mistake rather than older code.
+fn is_compatible(old: &Field, new: &Field) -> bool {
+    new.ty.covers(&old.ty)
+        || (old.ty.covers(&new.ty) && old.widened_from.contains(&checksum_of(&new.ty)))
 }
 
-fn migration_conflict(stored: &[Field], declared: &Schema, may_lack: MayLack) -> Option<String> {
-    let Some(previous) = &declared.previous else {
-        return Some(format!("rows of version {} need a migration function", declared.version - 1));
-    };
-    previous.fields.iter().find_map(|read| match field(stored, &read.name) {
-        Ok(old) if old.ty == read.ty => None,
-        Ok(old) => Some(format!("the migration function reads `{read}`, but rows have `{old}`")),
-        Err(_) if may_lack(read) => None,
-        Err(_) => Some(format!(
-            "the migration function reads `{read}`, which rows do not have; correct its name, or \
-             first deploy the component that adds it"
-        )),
-    })
+fn checksum_of(ty: &Type) -> u32 {
+    checksum(ty.to_string().as_bytes())
+}
+
+fn registered(declared: &Field, id: Option<u32>, members: &[String]) -> Field {
+    let mut field = Field { id, members: members.into(), widened_from: vec![], ..declared.clone() };
+    field.ty.add_members(&mut field.members);
+    field
+}
+
+/// Renames and widens a registered field as declared.
+fn merge(field: &mut Field, declared: &Field) {
+    if declared.renamed_from.contains(&field.name) {
+        field.renamed_from.retain(|name| *name != declared.name);
+        field.renamed_from.push(std::mem::replace(&mut field.name, declared.name.clone()));
+    }
+    if field.ty != declared.ty && declared.ty.covers(&field.ty) {
+        field.widened_from.push(checksum_of(&field.ty));
+        field.ty = declared.ty.clone();
+        field.ty.add_members(&mut field.members);
+    }
 }
 
 impl Display for Change {
@@ -323,8 +374,17 @@ impl Display for Change {
         match self {
             Self::Create => write!(f, "create the table"),
             Self::AddField(field) => write!(f, "add field {field}"),
-            Self::AlterField { from, to } => write!(f, "change field {from} to {}", to.ty),
+            Self::RenameField { from, to } => write!(f, "rename field {from} to {to}"),
+            Self::AlterField { from, to } => write!(f, "change field {from} to {to}"),
+            Self::KeepField(field) => write!(f, "keep field {field}, which is not declared"),
+            Self::KeepType(field) => write!(
+                f,
+                "keep field {field}; a call faults if it reads a value outside the declared type"
+            ),
             Self::DropField(field) => write!(f, "drop field {field}"),
+            Self::ResetField(field) => {
+                write!(f, "overwrite field {field}, which the migration function does not read")
+            }
             Self::AddIndex(index) => write!(f, "build {index}"),
             Self::DropIndex(index) => write!(f, "drop {index}"),
             Self::KeepIndex(index) => write!(f, "keep {index}, which is not declared"),

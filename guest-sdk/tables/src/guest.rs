@@ -4,16 +4,19 @@
 //! that the registered descriptor, not the declaration, determines what is stored: older code
 //! preserves newer fields and maintains newer indexes.
 
+use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 use crate::cbor::token::Token;
 use crate::error::TableError;
 use crate::error::TableErrorKind::{Corrupt, Invalid, NotFound, Pending};
-use crate::layout::{self, ROWS, SEQUENCES, Selection};
+use crate::layout::{self, ROWS, SEQUENCES, SHADOWS, Selection};
 use crate::limits::{PAGE_ROWS_BYTES, PAGE_ROWS_MAX};
 use crate::row::Row;
-use crate::schema::{Index, Schema, position};
-use crate::store::{CallStore, Page};
+use crate::scans::Scans;
+use crate::schema::{Field, Index, Schema, field, position};
+use crate::shadow::{is_stale, load};
+use crate::store::{CallStore, Item, Page};
 use crate::value::Value;
 use crate::write::{Total, duplicate, replace};
 
@@ -36,12 +39,13 @@ pub enum Operation {
 /// Any [`TableError`], in which case nothing was written, or an error of the store.
 pub fn execute<S: CallStore>(
     store: &mut S,
+    scans: &mut Scans,
     schema: &Schema,
     operation: Operation,
     input: &[u8],
 ) -> Result<Vec<u8>, S::Error> {
     let input = Value::decode(input)?.into_list()?;
-    let mut table = Table { store, schema };
+    let mut table = Table { store, scans, schema };
     Ok(match operation {
         Operation::Get => table.get(input)?,
         Operation::Insert | Operation::Update | Operation::Upsert => {
@@ -57,13 +61,26 @@ pub fn execute<S: CallStore>(
 
 struct Table<'a, S> {
     store: &'a mut S,
+    scans: &'a mut Scans,
     schema: &'a Schema,
 }
 
 /// The keys of a selection, and the prefix of the rows or the index.
+#[derive(Clone)]
 struct Keys {
     prefix: Vec<u8>,
     range: Range<Vec<u8>>,
+}
+
+impl Keys {
+    fn with_prefix(&self) -> Range<Vec<u8>> {
+        let key = |rest: &[u8]| [&self.prefix, rest].concat();
+        key(&self.range.start)..key(&self.range.end)
+    }
+
+    fn skip_to(&mut self, key: &[u8], reverse: bool) {
+        layout::resume(&mut self.range, &key[self.prefix.len()..], reverse);
+    }
 }
 
 impl<'a, S: CallStore> Table<'a, S> {
@@ -79,12 +96,12 @@ impl<'a, S: CallStore> Table<'a, S> {
     /// Appends a flag that is true for a row of the previous version, and the row's values.
     fn output(&mut self, key: &[u8], stored: &[u8], out: &mut Vec<u8>) -> Result<(), S::Error> {
         let table = self.store.descriptor(key)?;
-        let row = Row::decode(&table, stored)?;
-        let is_old = row.needs_migration() || table.version < self.schema.version;
+        let row = load(self.store, &table, key, stored)?;
+        // A historical query runs new code on the table as it was.
+        let is_old = table.version < self.schema.version;
         let previous = self.schema.previous.as_ref().filter(|_| is_old);
         Token::Bool(previous.is_some()).write(out);
-        row.project(previous.map_or(&self.schema.fields, |it| &it.fields), out);
-        Ok(())
+        Ok(row.project(previous.map_or(&self.schema.fields, |it| &it.fields), out)?)
     }
 
     fn get(&mut self, key: Vec<Value>) -> Result<Vec<u8>, S::Error> {
@@ -121,12 +138,13 @@ impl<'a, S: CallStore> Table<'a, S> {
                 let message = format!("{name} has no row {}", row.describe(&table.key));
                 return Err(NotFound.error(message).into());
             }
-            (_, stored) => stored.map(|stored| Row::decode(&table, &stored)).transpose()?,
+            (_, stored) => stored.map(|it| load(self.store, &table, &key, &it)).transpose()?,
         };
         if let Some(before) = before.as_ref().filter(|_| fields.len() < table.fields.len()) {
-            row.keep_unknown(before, |name| fields.iter().any(|field| field.name == name));
+            row.keep_omitted(before, fields.iter().map(|field| &field.name));
         }
-        replace(self.store, &key, before.as_ref(), Some(&row))
+        replace(self.store, &key, before.as_ref(), Some(&row))?;
+        Ok(self.scans.record(&key, before.as_ref(), Some(&row))?)
     }
 
     fn delete(&mut self, key: Vec<Value>) -> Result<bool, S::Error> {
@@ -134,7 +152,10 @@ impl<'a, S: CallStore> Table<'a, S> {
         let stored = self.read(&key)?;
         let table = self.store.descriptor(&key)?;
         let Some(stored) = stored else { return Ok(false) };
-        replace(self.store, &key, Some(&Row::decode(&table, &stored)?), None).map(|()| true)
+        let before = load(self.store, &table, &key, &stored)?;
+        replace(self.store, &key, Some(&before), None)?;
+        self.scans.record(&key, Some(&before), None)?;
+        Ok(true)
     }
 
     fn index(&self, name: &Value, is_aggregate: bool) -> Result<&'a Index, TableError> {
@@ -143,22 +164,18 @@ impl<'a, S: CallStore> Table<'a, S> {
         found.ok_or_else(|| name.mismatch(if is_aggregate { "a count or sum" } else { "an index" }))
     }
 
-    fn select(&mut self, index: Option<&Index>, by: [Value; 3]) -> Result<Option<Keys>, S::Error> {
-        let (Schema { name, fields, key, .. }, [equal, lower, upper]) = (self.schema, by);
-        let selection =
-            Selection { equal: equal.into_list()?, lower: bound(lower)?, upper: bound(upper)? };
-        let Some(range) = selection.range((fields, key), index)? else { return Ok(None) };
+    fn select(&mut self, index: Option<&Index>, by: Selection) -> Result<Option<Keys>, S::Error> {
+        let Schema { name, fields, key, .. } = self.schema;
+        let Some(range) = by.range((fields, key), index)? else { return Ok(None) };
         if index.is_some_and(|index| index.global) {
             self.store.use_global_index()?;
         }
         let table = self.store.descriptor(&range.start)?;
-        let is_kept =
-            |name| table.index(name).is_some_and(|it| table.keeps(&it.index, self.schema));
         let prefix = match index {
-            Some(index) if table.version < self.schema.version && !is_kept(&index.name) => {
+            Some(_) if table.version < self.schema.version => {
                 return Err(unregistered(name).into());
             }
-            Some(index) => layout::index_prefix(name, table.readable(&index.name)?),
+            Some(index) => layout::index_prefix(name, table.index(&index.name)?),
             None => layout::prefix(name, ROWS),
         };
         Ok(Some(Keys { prefix, range }))
@@ -168,38 +185,125 @@ impl<'a, S: CallStore> Table<'a, S> {
         if keys.range.is_empty() {
             return Ok(Page::default());
         }
-        let key = |rest: &[u8]| [&keys.prefix, rest].concat();
-        self.store.scan(&(key(&keys.range.start)..key(&keys.range.end)), reverse, limit)
+        self.store.scan(&keys.with_prefix(), reverse, limit)
     }
 
-    fn scan(&mut self, input: Vec<Value>) -> Result<Vec<u8>, S::Error> {
+    /// Like [`Self::page`], for the keys as they were at `time`. Omits the rows that have since
+    /// been deleted or have left the selection `all`.
+    fn page_as_of(
+        &mut self,
+        time: usize,
+        (index, all): (Option<&Index>, &Keys),
+        mut keys: Keys,
+        reverse: bool,
+        limit: usize,
+    ) -> Result<Page, S::Error> {
+        let mut found = Page { items: vec![], more: !keys.range.is_empty() };
+        while found.items.is_empty() && found.more {
+            let page = self.page(&keys, reverse, limit)?;
+            // Neither source is complete beyond its last key.
+            let end = page.items.last().filter(|_| page.more).map(|(key, _)| key.clone());
+            let mut merged: BTreeMap<_, _> =
+                page.items.into_iter().map(|(key, value)| (key, (Some(value), None))).collect();
+            let changes = self.scans.changes(keys.with_prefix(), time);
+            for (key, undo) in first(changes, reverse, limit + 1) {
+                // This charges for the work.
+                self.store.descriptor(&key)?;
+                merged.entry(key).or_insert((None, None)).1 = undo;
+            }
+            found.more = page.more || merged.len() > limit;
+            for (key, (current, undo)) in first(merged.into_iter(), reverse, limit) {
+                let value = match undo.map(|undo| undo.row) {
+                    None => current,
+                    Some(None) => None,
+                    Some(Some(row)) => self.if_selected(&row, index, all)?,
+                };
+                keys.skip_to(&key, reverse);
+                let is_end = end.as_ref() == Some(&key);
+                found.items.extend(value.map(|value| (key, value)));
+                if is_end {
+                    break;
+                }
+            }
+            found.more &= !keys.range.is_empty();
+        }
+        Ok(found)
+    }
+
+    /// Returns a row, or its pointer in an index, if the row is among the keys `all`.
+    fn if_selected(
+        &mut self,
+        key: &[u8],
+        index: Option<&Index>,
+        all: &Keys,
+    ) -> Result<Option<Vec<u8>>, S::Error> {
+        let stored = self.store.get(key)?;
+        let Some((index, row)) = index.zip(stored.as_ref()) else { return Ok(stored) };
+        let table = self.store.descriptor(key)?;
+        let entry = layout::entry_key(&Row::decode(&table, row)?, table.index(&index.name)?)?;
+        let is_selected = entry.is_some_and(|entry| all.with_prefix().contains(&entry));
+        Ok(is_selected.then(|| layout::pointer(&table.name, key).into()))
+    }
+
+    /// Hints at the shadows of the stale rows in a page.
+    fn prefetch_shadows(&mut self, page: &Page, is_index: bool) -> Result<(), S::Error> {
+        let [(first, _), _, ..] = &page.items[..] else { return Ok(()) };
+        let table = self.store.descriptor(first)?;
+        if !table.has_stale_rows() {
+            return Ok(());
+        }
+        let stale = page.items.iter().filter(|(_, row)| is_index || is_stale(&table, row));
+        let rows = stale.map(|(key, value)| if is_index { value } else { key });
+        let shadows: Vec<_> = rows.map(|row| layout::sibling(&table.name, SHADOWS, row)).collect();
+        self.store.prefetch(shadows.iter().map(|key| &key[..]))
+    }
+
+    fn scan(&mut self, mut input: Vec<Value>) -> Result<Vec<u8>, S::Error> {
+        let iterator = if input.len() > 7 { input.pop() } else { None };
         let [index, equal, lower, upper, Value::Bool(reverse), Value::Integer(limit @ 1..), after] =
             exactly(input)?
         else {
             return Err(malformed().into());
         };
         let index = (index != Value::Null).then(|| self.index(&index, false)).transpose()?;
-        let Some(mut keys) = self.select(index, [equal, lower, upper])? else {
+        let by = selection([equal, lower, upper])?;
+        let Some(all) = self.select(index, by.clone())? else {
             return Ok(Value::List(vec![false.into(), Value::List(vec![])]).encode());
         };
+        let mut keys = all.clone();
         match after {
-            Value::Bytes(cursor) => layout::resume(&mut keys.range, &cursor, reverse),
+            Value::Bytes(cursor) => {
+                let shape = (&self.schema.fields[..], &self.schema.key[..]);
+                let position = by.position(shape, index, &all.prefix, &cursor)?;
+                layout::resume(&mut keys.range, position, reverse);
+            }
             Value::Null => {}
             other => return Err(other.mismatch("a cursor").into()),
         }
-        let mut page = self.page(&keys, reverse, limit.min(PAGE_ROWS_MAX as i128) as usize)?;
+        let limit = limit.min(PAGE_ROWS_MAX as i128) as usize;
+        let time = match iterator.unwrap_or_default() {
+            Value::Integer(iterator) => self.scans.start(iterator, &all.prefix),
+            Value::Null => None,
+            _ => return Err(malformed().into()),
+        };
+        let mut page = match time {
+            Some(time) => self.page_as_of(time, (index, &all), keys, reverse, limit)?,
+            None => self.page(&keys, reverse, limit)?,
+        };
         if index.is_some() {
             for (_, value) in &mut page.items {
                 *value = layout::pointed_key(&self.schema.name, value);
             }
             self.store.prefetch(page.items.iter().map(|(_, row)| &row[..]))?;
         }
-        let (mut rows, mut count) = (vec![], 0);
+        self.prefetch_shadows(&page, index.is_some())?;
+        let mut rows = vec![];
+        let mut count = 0;
         while let Some((key, value)) =
             page.items.get(count).filter(|_| rows.len() < PAGE_ROWS_BYTES)
         {
             Token::Array(3).write(&mut rows);
-            Token::Bytes(&key[keys.prefix.len()..]).write(&mut rows);
+            Token::Bytes(&layout::cursor(&all.prefix, key)).write(&mut rows);
             if let Some(Index { name, .. }) = index {
                 let dangling = || Corrupt.error(format!("index {name} refers to a missing row"));
                 let stored = self.store.get(value)?.ok_or_else(dangling)?;
@@ -220,7 +324,7 @@ impl<'a, S: CallStore> Table<'a, S> {
     fn total(&mut self, input: Vec<Value>) -> Result<Total, S::Error> {
         let [index, equal, lower, upper] = exactly(input)?;
         let (index, mut total) = (self.index(&index, true)?, Total::default());
-        let Some(mut keys) = self.select(Some(index), [equal, lower, upper])? else {
+        let Some(mut keys) = self.select(Some(index), selection([equal, lower, upper])?)? else {
             return Ok(total);
         };
         loop {
@@ -229,7 +333,7 @@ impl<'a, S: CallStore> Table<'a, S> {
                 total = total.plus(Total::decode(Some(cell))?);
             }
             let Some((last, _)) = page.items.last().filter(|_| page.more) else { return Ok(total) };
-            layout::resume(&mut keys.range, &last[keys.prefix.len()..], false);
+            keys.skip_to(last, false);
         }
     }
 
@@ -239,26 +343,65 @@ impl<'a, S: CallStore> Table<'a, S> {
         let sequence = layout::primary_key(name, SEQUENCES, [&tag])?;
         let stored = self.read(&sequence)?;
         let table = self.store.descriptor(&sequence)?;
-        let last = match stored {
-            Some(stored) => decode_id(&stored)?,
+        let max = id_max(fields, key);
+        let last = match (stored, max) {
+            (Some(stored), _) => decode_id(&stored)?,
+            (None, None) => 0,
             // Start after any rows that were imported or inserted with explicit ids.
-            None => {
-                let keys = self.select(None, [Value::List(vec![tag]), Value::Null, Value::Null])?;
-                let page = keys.map(|keys| self.page(&keys, true, 1)).transpose()?;
-                let last = page.and_then(|mut page| page.items.pop());
-                let last = last.map(|(_, stored)| Row::decode(&table, &stored)).transpose()?;
-                last.and_then(|row| id_of(&row)).unwrap_or(0)
+            (None, Some(max)) => {
+                let upper = Bound::Included((max / 2).into());
+                let last = self.last_row(Selection { upper, ..Selection::new([tag.clone()]) })?;
+                let last = last.map(|(key, row)| load(self.store, &table, &key, &row));
+                last.transpose()?.and_then(|row| id_of(&row)).unwrap_or(0)
             }
         };
-        let id = last.checked_add(1).ok_or_else(|| Invalid.error("the sequence is exhausted"))?;
+        // An exponential search skips a run of explicit ids with few reads.
+        let mut taken = i128::from(last);
+        let mut step = 1;
+        while self.is_taken(&tag, taken + step, max)? {
+            taken += step;
+            step *= 2;
+        }
+        while step > 1 {
+            step /= 2;
+            if self.is_taken(&tag, taken + step, max)? {
+                taken += step;
+            }
+        }
+        let id =
+            u64::try_from(taken + 1).map_err(|_| Invalid.error("the sequence is exhausted"))?;
         self.store.write(&sequence, Some(&Value::from(id).to_record())).map(|()| id)
+    }
+
+    /// Returns true if the primary key of a row starts with this tag and id.
+    fn is_taken(&mut self, tag: &Value, id: i128, max: Option<i128>) -> Result<bool, S::Error> {
+        let values = vec![tag.clone(), id.into()];
+        if Some(id) > max {
+            Ok(false)
+        } else if values.len() < self.schema.key.len() {
+            Ok(self.last_row(Selection::new(values))?.is_some())
+        } else {
+            Ok(self.key(values)?.map_or(Ok(None), |key| self.read(&key))?.is_some())
+        }
+    }
+
+    fn last_row(&mut self, by: Selection) -> Result<Option<Item>, S::Error> {
+        let Some(keys) = self.select(None, by)? else { return Ok(None) };
+        Ok(self.page(&keys, true, 1)?.items.pop())
     }
 }
 
-/// Returns the field that follows the tag in a row's primary key, if a sequence can produce it.
+/// Returns the field that follows the tag in a row's primary key, if a sequence should continue
+/// after it. Continuing after an id in the upper half of its type could exhaust the sequence.
 pub fn id_of(row: &Row<'_>) -> Option<u64> {
-    let Value::Integer(id) = *row.get(row.table.key.get(1)?) else { return None };
-    id.try_into().ok()
+    let max = id_max(&row.table.fields, &row.table.key)?;
+    let Value::Integer(id) = *row.get(&row.table.key[1]) else { return None };
+    id.try_into().ok().filter(|_| id <= max / 2)
+}
+
+/// Returns the largest value of the field that follows the tag, if it is an integer.
+fn id_max(fields: &[Field], key: &[String]) -> Option<i128> {
+    Some(*field(fields, key.get(1)?).ok()?.ty.integers()?.end())
 }
 
 /// Decodes the last id of a sequence.
@@ -267,6 +410,10 @@ pub fn id_of(row: &Row<'_>) -> Option<u64> {
 /// `Corrupt` if the value is not a record of an unsigned integer.
 pub fn decode_id(stored: &[u8]) -> Result<u64, TableError> {
     crate::cbor::from_bytes(stored).map_err(|_| Corrupt.error("a sequence is corrupt"))
+}
+
+fn selection([equal, lower, upper]: [Value; 3]) -> Result<Selection, TableError> {
+    Ok(Selection { equal: equal.into_list()?, lower: bound(lower)?, upper: bound(upper)? })
 }
 
 fn bound(value: Value) -> Result<Bound<Value>, TableError> {
@@ -278,6 +425,10 @@ fn bound(value: Value) -> Result<Bound<Value>, TableError> {
         [value, Value::Bool(false)] => Ok(Bound::Excluded(value)),
         _ => Err(malformed()),
     }
+}
+
+fn first<T>(items: impl DoubleEndedIterator<Item = T>, reverse: bool, limit: usize) -> Vec<T> {
+    if reverse { items.rev().take(limit).collect() } else { items.take(limit).collect() }
 }
 
 fn exactly<const N: usize>(values: Vec<Value>) -> Result<[Value; N], TableError> {

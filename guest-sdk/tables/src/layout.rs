@@ -7,6 +7,8 @@
 //! @table/NAME/index/INDEX/SINCE/{...}(fields, cell)        [count, sum]
 //! @table/NAME/sequence/{TAG}                               the last id
 //! @table/NAME/schema/{N}                                   the descriptor, once per shard
+//! @table/NAME/new/{TAG}(key)                               a shadow row, during a schema change
+//! @table/NAME/log/{TAG}(key)                               a change marker, which is empty
 //! ```
 //!
 //! An entry of a unique index omits the primary key unless a field is null, so that duplicates
@@ -22,7 +24,7 @@ use crate::limits::ROW_KEY_BYTES_MAX;
 use crate::row::Row;
 use crate::schema::{Field, Index, IndexKind, field};
 use crate::tuple::{self, ESCAPE};
-use crate::types::list;
+use crate::types::{Type, list};
 use crate::value::Value;
 
 /// The prefix of the keys of all tables.
@@ -32,6 +34,9 @@ pub const TABLE_PREFIX: &str = "@table/";
 pub const ROWS: &str = "row/";
 pub const INDEXES: &str = "index/";
 pub const SEQUENCES: &str = "sequence/";
+/// These two are as long as [`ROWS`], so that the longest key of a row has valid siblings.
+pub const SHADOWS: &str = "new/";
+pub const MARKERS: &str = "log/";
 
 /// A selection of rows or groups: values for the leading fields, and bounds on the next field.
 /// Nulls are outside any bounds.
@@ -117,6 +122,13 @@ pub fn pointer<'a>(table: &str, row_key: &'a [u8]) -> &'a [u8] {
     &row_key[TABLE_PREFIX.len() + table.len() + 1 + ROWS.len()..]
 }
 
+/// Converts between the keys of a row, its shadow and its change marker.
+pub fn sibling(table: &str, part: &str, key: &[u8]) -> Vec<u8> {
+    let mut sibling = prefix(table, part);
+    sibling.extend_from_slice(pointer(table, key));
+    sibling
+}
+
 /// Returns the key of the row that an index entry points to.
 pub fn pointed_key(table: &str, pointer: &[u8]) -> Vec<u8> {
     let mut key = prefix(table, ROWS);
@@ -132,7 +144,7 @@ pub fn pointed_key(table: &str, pointer: &[u8]) -> Vec<u8> {
 pub fn entry_key(row: &Row<'_>, entry: &IndexDescriptor) -> Result<Option<Vec<u8>>, TableError> {
     let (table, index) = (row.table, &entry.index);
     let is_null = |name: &String| *row.get(name) == Value::Null;
-    if row.epoch < entry.since || (index.global && is_null(&index.fields[0])) {
+    if index.global && is_null(&index.fields[0]) {
         return Ok(None);
     }
     let mut key = index_prefix(&table.name, entry);
@@ -157,6 +169,10 @@ pub enum Cell {
 }
 
 impl Cell {
+    pub(crate) fn other(self) -> Cell {
+        if self == Cell::Calls { Cell::Clients } else { Cell::Calls }
+    }
+
     /// Turns the key of either cell of a group into the key of this one.
     pub fn key(self, mut key: Vec<u8>) -> Vec<u8> {
         key.pop();
@@ -187,7 +203,8 @@ impl Selection {
     /// can match. The range is within one tag.
     ///
     /// # Errors
-    /// `Invalid` if there are too few or too many values, or if one has the wrong type.
+    /// `Invalid` if there are too few or too many values, if one has the wrong type, or if the
+    /// bounds are reversed or on an enum.
     pub fn range(
         mut self,
         (fields, key): (&[Field], &[String]),
@@ -202,8 +219,10 @@ impl Selection {
                 list(names)
             )));
         }
-        let mut values = names.clone().zip(&mut self.equal);
-        values.try_for_each(|(name, value)| conform(fields, name, value))?;
+        names
+            .clone()
+            .zip(&mut self.equal)
+            .try_for_each(|(name, value)| conform(fields, name, value))?;
         let mut base = vec![];
         let is_valid = append_all(&mut base, index, names.clone().zip(&self.equal)).is_ok();
         if !is_valid || base.len() > ROW_KEY_BYTES_MAX {
@@ -212,24 +231,72 @@ impl Selection {
         let Some(name) = names.nth(self.equal.len()).filter(|_| is_bounded) else {
             return Ok(Some(base.clone()..[&base[..], &[ESCAPE]].concat()));
         };
+        let bounds = [&mut self.lower, &mut self.upper];
+        Self::check_bounds(bounds, field(fields, name)?.ty.required())
+            .map_err(|it| it.within(name))?;
         let is_descending = index.is_some_and(|index| index.descending.contains(name));
         let edge = |bound: Bound<Value>, is_end: bool| {
             let mut key = base.clone();
             let is_after = matches!(bound, Bound::Included(_)) == is_end;
-            let (Bound::Included(mut value) | Bound::Excluded(mut value)) = bound else {
+            let (Bound::Included(value) | Bound::Excluded(value)) = bound else {
                 key.push(if is_end { ESCAPE } else { tuple::NULL + 1 });
-                return Ok(key);
+                return key;
             };
-            field(fields, name)?.ty.required().conform(&mut value).map_err(|it| it.within(name))?;
             append(&mut key, &value, is_descending);
             key.extend(is_after.then_some(ESCAPE));
             // No stored key is long enough for further bytes to affect a comparison.
             key.truncate(ROW_KEY_BYTES_MAX);
-            Ok::<_, TableError>(key)
+            key
         };
         let (start, end) =
             if is_descending { (self.upper, self.lower) } else { (self.lower, self.upper) };
-        Ok(Some(edge(start, false)?..edge(end, true)?).filter(|range| !range.is_empty()))
+        Ok(Some(edge(start, false)..edge(end, true)).filter(|range| !range.is_empty()))
+    }
+
+    fn check_bounds(bounds: [&mut Bound<Value>; 2], ty: &Type) -> Result<(), TableError> {
+        if matches!(ty, Type::Enum(_)) {
+            return Err(
+                Invalid.error("an enum has no ranges; select each variant, or use a number")
+            );
+        }
+        let mut keys = vec![];
+        for bound in bounds {
+            if let Bound::Included(value) | Bound::Excluded(value) = bound {
+                ty.conform(value)?;
+                let mut key = vec![];
+                append(&mut key, value, false);
+                keys.push(key);
+            }
+        }
+        if !keys.is_sorted() {
+            return Err(Invalid.error("the lower bound is greater than the upper bound"));
+        }
+        Ok(())
+    }
+
+    /// Returns the position in a [`cursor`], for [`resume`].
+    ///
+    /// # Errors
+    /// `Invalid` unless the cursor belongs to the keys under `prefix`, and to a row with this
+    /// selection's leading values.
+    pub fn position<'c>(
+        &self,
+        shape: (&[Field], &[String]),
+        index: Option<&Index>,
+        prefix: &[u8],
+        cursor: &'c [u8],
+    ) -> Result<&'c [u8], TableError> {
+        let mut position = cursor.strip_suffix(&checksum(prefix).to_be_bytes());
+        if !self.equal.is_empty() {
+            let range = Selection::new(self.equal.clone()).range(shape, index)?.unwrap_or_default();
+            position = position.filter(|it| (&range.start[..]..&range.end[..]).contains(it));
+        }
+        position.ok_or_else(|| {
+            Invalid.error(
+                "the cursor belongs to another selection, or its index has been rebuilt; start \
+                 again without it",
+            )
+        })
     }
 }
 
@@ -238,6 +305,17 @@ impl Descriptor {
     pub fn shape(&self) -> (&[Field], &[String]) {
         (&self.fields, &self.key)
     }
+}
+
+/// Returns the cursor for a key of the rows or an index: the key without `prefix`, followed by a
+/// checksum of the prefix.
+pub fn cursor(prefix: &[u8], key: &[u8]) -> Vec<u8> {
+    [&key[prefix.len()..], &checksum(prefix).to_be_bytes()].concat()
+}
+
+/// Computes the 32-bit FNV-1a hash (Fowler, Noll and Vo).
+pub(crate) fn checksum(bytes: &[u8]) -> u32 {
+    bytes.iter().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
 }
 
 /// Narrows a range to the keys that a scan visits after `cursor`.

@@ -12,10 +12,12 @@
 //! - `cbor`, `tuple`: the encodings of values and keys
 //! - `value`, `types`, `schema`: dynamic values, their types, and table declarations
 //! - `component`: the schemas in a WebAssembly component
-//! - `descriptor`: a table's registered schema and the states of its indexes
+//! - `descriptor`: a table's registered schema and the state of its schema change
 //! - `row`, `layout`: stored rows, and the keys of rows and index entries
 //! - `evolve`: schema changes
 //! - `store`, `write`: the storage interface, and writes that maintain indexes
+//! - `shadow`: the copies of rows that a schema change builds
+//! - `scans`: the state that keeps a function's iterators stable
 //! - `guest`: the operations of `aspen:function/tables`
 
 pub mod limits;
@@ -42,6 +44,10 @@ pub mod evolve;
 pub mod store;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod write;
+#[cfg(not(target_arch = "wasm32"))]
+pub mod shadow;
+#[cfg(not(target_arch = "wasm32"))]
+pub mod scans;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod guest;
 

@@ -7,7 +7,7 @@
 use crate::cbor::token::{PREFIX, Token};
 use crate::descriptor::Descriptor;
 use crate::error::TableError;
-use crate::error::TableErrorKind::{Corrupt, Invalid};
+use crate::error::TableErrorKind::{Corrupt, Invalid, Schema};
 use crate::limits::ROW_BYTES_MAX;
 use crate::schema::{Field, position};
 use crate::types::list;
@@ -16,12 +16,10 @@ use crate::value::Value;
 /// The name of the first entry of a stored row. It is not a valid field name.
 pub const EPOCH: &str = "$";
 
-/// A row, with the fields of its version.
+/// A row, with a value for each of its table's fields.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row<'a> {
     pub table: &'a Descriptor,
-    pub epoch: u64,
-    fields: &'a [Field],
     values: Vec<Value>,
 }
 
@@ -34,15 +32,7 @@ impl<'a> Row<'a> {
         table: &'a Descriptor,
         entries: impl IntoIterator<Item = (impl AsRef<str>, Value)>,
     ) -> Result<Self, TableError> {
-        Self::at(table, table.epoch, entries)
-    }
-
-    fn at(
-        table: &'a Descriptor,
-        epoch: u64,
-        entries: impl IntoIterator<Item = (impl AsRef<str>, Value)>,
-    ) -> Result<Self, TableError> {
-        let fields = table.migration_for(epoch).map_or(&table.fields, |it| &it.fields);
+        let fields = &table.fields;
         let mut values = vec![None; fields.len()];
         for (name, mut value) in entries {
             let (name, at) = (name.as_ref(), position(fields, name.as_ref())?);
@@ -55,16 +45,17 @@ impl<'a> Row<'a> {
             let missing = || Invalid.error(format!("missing field {}", field.name));
             value.or_else(|| field.default_value()).ok_or_else(missing)
         });
-        Ok(Self { table, epoch, fields, values: values.collect::<Result<_, _>>()? })
+        Ok(Self { table, values: values.collect::<Result<_, _>>()? })
     }
 
     /// Decodes a stored row.
     ///
     /// # Errors
-    /// `Corrupt` if the row does not match the descriptor or is newer than it.
+    /// `Corrupt` if the row does not match the descriptor, or has another version.
     pub fn decode(table: &'a Descriptor, bytes: &[u8]) -> Result<Self, TableError> {
-        let row = match untyped(bytes).filter(|(epoch, _)| *epoch <= table.epoch) {
-            Some((epoch, entries)) => Self::at(table, epoch, entries),
+        let epochs = table.since..=table.epoch;
+        let row = match untyped(bytes).filter(|(epoch, _)| epochs.contains(epoch)) {
+            Some((_, entries)) => Self::new(table, entries),
             None => Err(Invalid.error("invalid header")),
         };
         row.map_err(|error| Corrupt.error(format!("a row of {} is corrupt: {error}", table.name)))
@@ -77,10 +68,10 @@ impl<'a> Row<'a> {
     pub fn encode(&self) -> Result<Vec<u8>, TableError> {
         let mut out = Vec::with_capacity(256);
         out.extend_from_slice(&PREFIX);
-        Token::Map(1 + self.fields.len()).write(&mut out);
+        Token::Map(1 + self.table.fields.len()).write(&mut out);
         Token::Text(EPOCH).write(&mut out);
-        Token::Unsigned(self.epoch.into()).write(&mut out);
-        for (field, value) in self.fields.iter().zip(&self.values) {
+        Token::Unsigned(self.table.epoch.into()).write(&mut out);
+        for (field, value) in self.table.fields.iter().zip(&self.values) {
             Token::Text(&field.name).write(&mut out);
             value.write(&mut out);
         }
@@ -93,42 +84,48 @@ impl<'a> Row<'a> {
         Ok(out)
     }
 
-    /// Returns true if the row has the previous version.
-    pub fn needs_migration(&self) -> bool {
-        self.table.migration_for(self.epoch).is_some()
-    }
-
     /// Returns the value of a field, or null if the row has no such field.
     pub fn get(&self, name: &str) -> &Value {
-        position(self.fields, name).map_or(&Value::Null, |at| &self.values[at])
+        position(&self.table.fields, name).map_or(&Value::Null, |at| &self.values[at])
     }
 
-    /// Copies from `before` the fields that the writer of this row does not know.
-    pub fn keep_unknown(&mut self, before: &Row<'_>, is_known: impl Fn(&str) -> bool) {
-        if before.needs_migration() {
-            return;
-        }
-        for (field, value) in self.fields.iter().zip(&mut self.values) {
-            if !is_known(&field.name) {
-                *value = before.get(&field.name).clone();
-            }
+    /// Copies from `before` the fields that the writer of this row did not name.
+    pub fn keep_omitted<'n>(&mut self, before: &Row<'_>, named: impl Iterator<Item = &'n String>) {
+        let named: Vec<_> = named.flat_map(|name| position(&self.table.fields, name)).collect();
+        for at in (0..self.values.len()).filter(|at| !named.contains(at)) {
+            self.values[at].clone_from(&before.values[at]);
         }
     }
 
     /// Appends the values of `fields` as a CBOR array. Unregistered fields have their defaults.
-    pub fn project(&self, fields: &[Field], out: &mut Vec<u8>) {
+    ///
+    /// # Errors
+    /// `Schema` if a field has been widened, and its value does not fit the declared type.
+    pub fn project(&self, fields: &[Field], out: &mut Vec<u8>) -> Result<(), TableError> {
         Token::Array(fields.len()).write(out);
         for wanted in fields {
-            match self.fields.iter().position(|field| field.name == wanted.name) {
-                Some(at) => self.values[at].write(out),
-                None => wanted.default_value().unwrap_or_default().write(out),
+            let Some(at) = wanted.position_in(&self.table.fields) else {
+                wanted.default_value().unwrap_or_default().write(out);
+                continue;
+            };
+            if !self.table.fields[at].widened_from.is_empty()
+                && let Err(error) = wanted.ty.conform(&mut self.values[at].clone())
+            {
+                return Err(Schema.error(format!(
+                    "field {} in row {} of {} needs a newer component: {error}",
+                    wanted.name,
+                    self.describe(&self.table.key),
+                    self.table.name
+                )));
             }
+            self.values[at].write(out);
         }
+        Ok(())
     }
 
     /// Returns the name and value of each field.
     pub fn into_entries(self) -> Vec<(String, Value)> {
-        self.fields.iter().map(|field| field.name.clone()).zip(self.values).collect()
+        self.table.fields.iter().map(|field| field.name.clone()).zip(self.values).collect()
     }
 
     /// Formats some fields for an error message, as a JSON object.

@@ -57,6 +57,19 @@ pub struct Field {
     /// The value in rows that were written without this field: a scalar, `[]` or `{}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<Json>,
+    /// The field's former names. Rows and components that use one of them refer to this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub renamed_from: Vec<String>,
+    /// The field's stable id, which the table never reuses. Assigned by the registration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u32>,
+    /// The names of the cases and record fields in the type. The position of a name is its stable
+    /// id. Assigned by the registration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<String>,
+    /// The checksums of the types that the field has had. Assigned by the registration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub widened_from: Vec<u32>,
 }
 
 /// A secondary index, or a count or sum per group.
@@ -133,6 +146,29 @@ impl Schema {
 }
 
 impl Field {
+    /// Declares a field without a default.
+    pub fn new(name: &str, ty: Type) -> Field {
+        Field {
+            name: name.into(),
+            ty,
+            default: None,
+            renamed_from: vec![],
+            id: None,
+            members: vec![],
+            widened_from: vec![],
+        }
+    }
+
+    /// Returns the current name, followed by the former ones.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        [&self.name].into_iter().chain(&self.renamed_from)
+    }
+
+    /// Returns the position of the registered field that this declaration refers to.
+    pub fn position_in(&self, registered: &[Field]) -> Option<usize> {
+        self.names().find_map(|name| find(registered, name))
+    }
+
     /// Returns the value in a row that was written without this field, or `None` if the field is
     /// required.
     pub fn default_value(&self) -> Option<Value> {
@@ -188,7 +224,7 @@ impl Index {
     }
 }
 
-/// Returns the field with this name.
+/// Returns the field with this current or former name.
 ///
 /// # Errors
 /// `Invalid` if there is none.
@@ -198,7 +234,12 @@ pub fn field<'a>(fields: &'a [Field], name: &str) -> Result<&'a Field, TableErro
 
 pub(crate) fn position(fields: &[Field], name: &str) -> Result<usize, TableError> {
     let unknown = || Invalid.error(format!("unknown field {}", Value::from(name).abbreviated()));
-    fields.iter().position(|field| field.name == name).ok_or_else(unknown)
+    find(fields, name).ok_or_else(unknown)
+}
+
+fn find(fields: &[Field], name: &str) -> Option<usize> {
+    let former = || fields.iter().position(|field| field.renamed_from.iter().any(|it| it == name));
+    fields.iter().position(|field| field.name == name).or_else(former)
 }
 
 /// Checks the name of a table, field or index.
@@ -238,6 +279,7 @@ pub(crate) fn check_size(bytes: usize) -> Result<(), TableError> {
 
 pub(crate) fn check_fields(fields: &[Field]) -> Result<(), TableError> {
     check_names("fields", fields.iter().map(|field| &field.name), FIELDS_MAX)?;
+    check_names("current and former fields", fields.iter().flat_map(Field::names), 2 * FIELDS_MAX)?;
     fields.iter().try_for_each(|field| field.validate().map_err(|error| error.within(&field.name)))
 }
 

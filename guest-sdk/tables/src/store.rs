@@ -48,11 +48,14 @@ pub trait CallStore: Store {
     ) -> Result<Page, Self::Error>;
 }
 
+/// A key and its value.
+pub type Item = (Vec<u8>, Vec<u8>);
+
 /// One page of a scan.
 #[derive(Debug, Default)]
 pub struct Page {
     /// The keys and values, in the order of the scan.
-    pub items: Vec<(Vec<u8>, Vec<u8>)>,
+    pub items: Vec<Item>,
     /// True if the range has further keys.
     pub more: bool,
 }

@@ -71,6 +71,58 @@ impl Type {
         if let Self::Option(inner) = self { inner } else { self }
     }
 
+    /// Returns true if every value of `other` is a value of this type, with the same encoding in
+    /// rows and keys.
+    pub fn covers(&self, other: &Type) -> bool {
+        match (self, other) {
+            (Self::Option(own), other) => own.covers(other.required()),
+            (Self::List(own), Self::List(other)) | (Self::Map(own), Self::Map(other)) => {
+                own.covers(other)
+            }
+            (Self::Tuple(own), Self::Tuple(other)) => {
+                own.len() == other.len() && own.iter().zip(other).all(|(a, b)| a.covers(b))
+            }
+            (Self::Record(own), Self::Record(other)) => {
+                own.keys().eq(other.keys())
+                    && own.values().zip(other.values()).all(|(a, b)| a.covers(b))
+            }
+            (Self::Enum(own), Self::Enum(other)) => own.is_superset(other),
+            (Self::Variant(own), Self::Enum(other)) => {
+                other.iter().all(|case| own.get(case) == Some(&None))
+            }
+            (Self::Variant(own), Self::Variant(other)) => {
+                other.iter().all(|(case, payload)| match (own.get(case), payload) {
+                    (Some(Some(own)), Some(other)) => own.covers(other),
+                    (own, other) => own == Some(other),
+                })
+            }
+            _ => match (self.integers(), other.integers()) {
+                (Some(own), Some(other)) => {
+                    own.start() <= other.start() && own.end() >= other.end()
+                }
+                _ => self == other,
+            },
+        }
+    }
+
+    /// Appends the names of the cases and record fields in this type that `names` lacks.
+    pub(crate) fn add_members(&self, names: &mut Vec<String>) {
+        let (own, inner): (Vec<_>, Vec<_>) = match self {
+            Self::Option(it) | Self::List(it) | Self::Map(it) => (vec![], vec![&**it]),
+            Self::Tuple(types) => (vec![], types.iter().collect()),
+            Self::Record(fields) => fields.iter().unzip(),
+            Self::Enum(cases) => (cases.iter().collect(), vec![]),
+            Self::Variant(cases) => (cases.keys().collect(), cases.values().flatten().collect()),
+            _ => return,
+        };
+        for name in own {
+            if !names.contains(name) {
+                names.push(name.clone());
+            }
+        }
+        inner.iter().for_each(|ty| ty.add_members(names));
+    }
+
     pub(crate) fn is_number(&self) -> bool {
         self.integers().is_some() || matches!(self, Self::F32 | Self::F64)
     }

@@ -1,17 +1,12 @@
 //! [`replace`]: the only function that writes a row, and with it the row's index entries.
 //!
-//! ```text
-//! by_seat was added at epoch 4     before: epoch 3, seat 7A     after: epoch 5, seat 7A
-//!                                  not in the index             add the entry for 7A
-//! ```
-//!
-//! An index build and a migration therefore only rewrite each older row. Guarantees that all
-//! constraints are checked before the first write, so a rejected row leaves nothing behind.
+//! Guarantees that all constraints are checked before the first write, so a rejected row leaves
+//! nothing behind, and that an empty group of a count or sum has no keys.
 
-use crate::descriptor::IndexDescriptor;
+use crate::descriptor::{IndexDescriptor, TableState};
 use crate::error::TableError;
-use crate::error::TableErrorKind::{Corrupt, Duplicate};
-use crate::layout::{entry_key, pointer};
+use crate::error::TableErrorKind::{Corrupt, Duplicate, Pending};
+use crate::layout::{MARKERS, entry_key, pointer, sibling};
 use crate::row::Row;
 use crate::schema::{Index, IndexKind};
 use crate::store::Store;
@@ -37,7 +32,7 @@ enum Edit<'a> {
 ///
 /// # Errors
 /// `Duplicate` if a unique index has another row with the same values, and `Invalid` if the row or
-/// an index key is too large.
+/// an index key is too large. `Pending` while a schema change pauses writes.
 pub fn replace<S: Store>(
     store: &mut S,
     key: &[u8],
@@ -47,10 +42,29 @@ pub fn replace<S: Store>(
     let Some(table) = after.map(|row| row.table).or(before.map(|row| row.table)) else {
         return Ok(());
     };
-    assert!(after.is_none_or(|row| row.epoch == table.epoch), "a write has the current epoch");
-    let (value, pointer) = (after.map(Row::encode).transpose()?, pointer(&table.name, key));
+    let name = &table.name;
+    if matches!(table.state, TableState::Draining | TableState::Switching) {
+        return Err(Pending.error(format!("table {name} is switching to a new schema")).into());
+    }
+    write_row(store, table.indexes.iter(), key, pointer(name, key), before, after)?;
+    if table.state == TableState::Copying {
+        store.write(&sibling(name, MARKERS, key), Some(&[]))?;
+    }
+    Ok(())
+}
+
+/// Writes a row or a shadow row, and its entries in `indexes`.
+pub(crate) fn write_row<'a, S: Store>(
+    store: &mut S,
+    indexes: impl Iterator<Item = &'a IndexDescriptor>,
+    key: &[u8],
+    pointer: &[u8],
+    before: Option<&Row<'_>>,
+    after: Option<&'a Row<'a>>,
+) -> Result<(), S::Error> {
+    let value = after.map(Row::encode).transpose()?;
     let mut edits = vec![];
-    for index in table.maintained() {
+    for index in indexes {
         let earlier = edits.len();
         add_edits::<S>(&mut edits, index, before, after)?;
         if index.index.global && edits.len() > earlier {
@@ -59,16 +73,29 @@ pub fn replace<S: Store>(
     }
     let read = edits.iter().filter(|(_, edit)| !matches!(edit, Edit::Add));
     store.prefetch(read.map(|(key, _)| &key[..]))?;
+    let mut merged = vec![];
     for (key, edit) in &mut edits {
         match edit {
             Edit::AddUnique(index, row) if store.get(key)?.is_some_and(|it| it != pointer) => {
                 return Err(duplicate(row, Some(index)).into());
             }
-            Edit::Adjust(total) => *total = total.plus(Total::decode(store.get(key)?.as_deref())?),
+            Edit::Adjust(total) => {
+                let is_removal = total.count < 0;
+                *total = total.plus(Total::decode(store.get(key)?.as_deref())?);
+                // The row may be counted in the other cell. No cell's count is ever negative, so
+                // removing a group's last row either clears this cell or merges the two.
+                if is_removal && total.count <= 0 && *total != Total::default() {
+                    let other = S::CELL.other().key(key.clone());
+                    if let Some(cell) = store.get(&other)? {
+                        let both = Total::decode(Some(&cell))?.plus(std::mem::take(total));
+                        merged.push((other, Edit::Adjust(both)));
+                    }
+                }
+            }
             _ => {}
         }
     }
-    for (key, edit) in &edits {
+    for (key, edit) in edits.iter().chain(&merged) {
         match edit {
             Edit::Remove => store.write(key, None)?,
             Edit::Add | Edit::AddUnique(..) => store.write(key, Some(pointer))?,

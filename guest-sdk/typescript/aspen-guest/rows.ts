@@ -70,11 +70,12 @@ export class RowCodec {
   }
 
   /** Returns the fields as a schema lists them. */
-  schema(): object[] {
+  schema(renamed?: Map<string, unknown>): object[] {
     return this.names.map((name, at) => ({
       name,
       type: this.columns[at]!.type,
       default: toJson(this.#defaults[at]),
+      renamed_from: renamed?.has(name) ? [renamed.get(name)] : undefined,
     }));
   }
 

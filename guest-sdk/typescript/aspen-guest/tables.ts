@@ -19,6 +19,9 @@ const PAGE_MAX = 256;
 
 const declared = new Map<string, Source>();
 
+/** The number of iterators so far. */
+let iterators = 0n;
+
 /**
  * Declares a table. Call it at the top level of a module.
  *
@@ -37,12 +40,16 @@ export function table<
   if (declared.has(name)) throw new Error(`two tables are named ${name}`);
   const { fields, tag, key = [], indexes = {}, version = 1, previous, migrate } = declaration;
   if (!previous !== !migrate) throw new TypeError(`table ${name} needs both previous and migrate`);
+  const renamed = new Map(Object.entries(declaration.renamedFrom ?? {}));
+  for (const field of renamed.keys())
+    if (!Object.hasOwn(fields, field)) throw new TypeError(`table ${name} has no field ${field}`);
   const source = new Source(name, fields, previous, migrate);
   const result: any = new Table(source);
   const schemas = Object.entries<Index<unknown>>(indexes).map(([index, options]) => {
     if (index in result) throw new TypeError(`index ${index} of ${name} has the name of a method`);
     const Selection: new (query: Query) => unknown = options.count || options.sum ? Groups : Select;
-    result[index] = (...equal: unknown[]) => new Selection(queryOf(source, index, equal));
+    result[index] = (...equal: unknown[]) =>
+      new Selection({ ...queryOf(source, index, equal), hasSum: !!options.sum });
     return indexSchema(index, options);
   });
   declared.set(name, source);
@@ -50,7 +57,7 @@ export function table<
     aspenDeclare({
       name,
       version,
-      fields: source.codec.schema(),
+      fields: source.codec.schema(renamed),
       key: [tag, ...key],
       indexes: schemas,
       previous: source.previous && { export: 'aspen-migrate', fields: source.previous.schema() },
@@ -69,6 +76,8 @@ export interface Declaration<F extends Fields, Tag, Key, Indexes, Old extends Fi
   key?: Key;
   /** The indexes, counts and sums, by name. */
   indexes?: Indexes;
+  /** For each renamed field, its name in earlier releases. */
+  renamedFrom?: NoInfer<{ [Name in keyof F]?: string }>;
   /** The version of the row type, by default 1. Only a migration increments it. */
   version?: number;
   /** The fields of the preceding version that `migrate` reads. */
@@ -174,7 +183,9 @@ export interface Bounds<Value> {
  * An immutable, iterable selection of rows, in the order of the index and then of the primary key.
  *
  * Rows are fetched on demand and each costs fuel, so use `page` on data that grows. An iterator
- * sees the call's writes ahead of its position: a row that an update moves there is visited again.
+ * visits each row that was selected when it started, once and with its current values, unless the
+ * call has since deleted it or moved it out of the selection. Reading throws `invalid` if a range
+ * is reversed or on an enum, or if a cursor is from another selection.
  */
 export class Select<Row, Field = never> {
   readonly #query: Query;
@@ -217,7 +228,7 @@ export class Select<Row, Field = never> {
   }
 
   [Symbol.iterator](): Iterator<Row, undefined> {
-    return new Scan<Row>(this.#query);
+    return new Scan<Row>(this.#query, (iterators += 1n));
   }
 }
 
@@ -239,8 +250,10 @@ export class Groups<Field = never> {
     return Number(this.#total()[0]);
   }
 
-  /** Returns the exact sum over the selected groups, or 0 if the index is a count. */
+  /** Returns the exact sum over the selected groups. Throws if the index is a count. */
   sum(): bigint {
+    const { hasSum, index } = this.#query;
+    if (!hasSum) throw new TypeError(`${index} is a count; declare it with sum instead`);
     return this.#total()[1];
   }
 
@@ -304,6 +317,7 @@ interface Query {
   lower: Bound;
   upper: Bound;
   reverse: boolean;
+  hasSum?: boolean;
   cursor?: Uint8Array | undefined;
 }
 
@@ -381,8 +395,11 @@ class Scan<Row> {
   #left = 0;
   #limit = PAGE_FIRST;
   #writes = 0;
+  /** The number by which the host recognizes the pages of one iteration. */
+  readonly #iterator: bigint | null;
 
-  constructor(query: Query) {
+  constructor(query: Query, iterator: bigint | null = null) {
+    this.#iterator = iterator;
     this.#query = query;
     this.cursor = query.cursor;
   }
@@ -407,7 +424,8 @@ class Scan<Row> {
 
   #fetch(limit: number): void {
     const { source, index, equal, lower, upper, reverse } = this.#query;
-    const input = [index, equal, lower, upper, reverse, BigInt(limit), this.cursor ?? null];
+    const cursor = this.cursor ?? null;
+    const input = [index, equal, lower, upper, reverse, BigInt(limit), cursor, this.#iterator];
     this.#page = cursorOf(source.execute('scan', input));
     enterArray(this.#page);
     this.more = readItem(this.#page) as boolean;

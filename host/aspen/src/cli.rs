@@ -19,8 +19,8 @@ use crate::commands::import::Import;
 use crate::commands::values::timeout;
 use crate::commands::{
     audit, auth, backup, build, calls, changes, client_gen, cluster, components, dev, doctor,
-    from_node, import, keys, leases, logs, node, replay, replay_call, restore, sign, status, table,
-    test, timers, top, txn,
+    export, from_node, import, keys, leases, logs, node, replay, replay_call, restore, sign,
+    status, table, test, timers, top, txn,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -376,7 +376,7 @@ impl Cli {
             }
             DataCommand::Import(options) => self.write(import::run, options).await,
             DataCommand::Versions(options) => self.read(changes::versions, options).await,
-            DataCommand::Export(options) => self.read(keys::export, options).await,
+            DataCommand::Export(options) => self.read(export::run, options).await,
         }
     }
 

@@ -34,6 +34,7 @@ pub mod doctor;
 pub mod from_node;
 pub mod import;
 pub mod keys;
+pub mod export;
 pub mod leases;
 pub mod logs;
 pub mod memory;

@@ -159,12 +159,12 @@ async fn restore_names(
                 let bytes = read_component(files, canary)?;
                 client
                     .functions()
-                    .without_schema_changes()
+                    .unchecked()
                     .upload(&spare, bytes)
                     .await
                     .context(writing(name))?;
                 set_canary(client, files, name).await?;
-                client.functions().remove_alias(&spare).await.context(writing(name))?;
+                client.functions().unchecked().remove_alias(&spare).await.context(writing(name))?;
             }
             _ => others.push(name),
         }
@@ -185,12 +185,7 @@ async fn upload_history(
 ) -> Result<(), BackupError> {
     for component in &name.history {
         let bytes = read_component(files, component)?;
-        client
-            .functions()
-            .without_schema_changes()
-            .upload(&name.name, bytes)
-            .await
-            .context(writing(name))?;
+        client.functions().unchecked().upload(&name.name, bytes).await.context(writing(name))?;
     }
     Ok(())
 }
@@ -206,7 +201,7 @@ async fn set_canary(
         component.parse().ok().context(CorruptSnafu { path: files.directory(), reason })?;
     client
         .functions()
-        .without_schema_changes()
+        .unchecked()
         .canary(&name.name, Some((canary, *percent)))
         .await
         .context(writing(name))

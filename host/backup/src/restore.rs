@@ -192,7 +192,8 @@ async fn finish(
             Some((Name::new(alias.name.as_str()).ok()?, hash.parse().ok()?, tenant.clone()))
         }));
     }
-    for shard in node.router().all() {
+    // The last part of shard 0 resumes the jobs, which use all shards.
+    for shard in Vec::from_iter(node.router().all()).into_iter().rev() {
         let Floors { revision, lease: last_lease } = floors;
         let part = RestoredPart {
             revision,

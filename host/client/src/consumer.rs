@@ -305,7 +305,7 @@ impl Consumer {
                     let position = parse_cursor(cursor.value.as_bytes())?;
                     if position.cluster() != self.client.cluster_id() {
                         return Err(Error::precondition(
-                            "consumer is paused after a restore; run `aspen cluster unpause`",
+                            "consumer is paused after a restore or an import; run `aspen cluster unpause`",
                         ));
                     }
                     WatchFrom::Token(position)
@@ -384,7 +384,7 @@ fn without_consumers(mut set: ChangeSet) -> Option<ChangeSet> {
     (!set.changes.is_empty()).then_some(set)
 }
 
-fn is_consumer_key(key: &[u8]) -> bool {
+pub fn is_consumer_key(key: &[u8]) -> bool {
     key.starts_with(TAG.as_bytes()) && (key.ends_with(b"}cursor") || key.ends_with(b"}owner"))
 }
 

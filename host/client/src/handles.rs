@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use aspen_core::state::{Allow, Job};
 use aspen_tables::evolve::Change;
 use aspen_tables::schema::Schema;
 
@@ -25,6 +26,7 @@ pub struct Functions<'a> {
     pub(crate) client: &'a Client,
     /// Makes the schema changes that a deployment needs, unless they are disabled.
     pub(crate) tables: Option<Tables<'a>>,
+    pub(crate) allow: Allow,
 }
 
 /// The handle for timers. Managing a component's timers requires the `deploy` permission.
@@ -48,16 +50,14 @@ pub struct Tables<'a> {
 /// A callback for the progress of schema changes and checks.
 pub type SchemaObserver<'a> = dyn Fn(SchemaEvent<'_>) + Sync + 'a;
 
-/// The progress of a schema change or a check. Counts are cumulative within one step.
+/// The progress of a schema change or a check.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum SchemaEvent<'a> {
     /// A line of the plan. All lines are reported before anything changes.
     Planned { table: &'a str, change: &'a Change },
-    /// An index build or a migration has processed this many rows.
-    Rewritten { table: &'a str, rows: u64 },
-    /// A drop has deleted this many keys.
-    Deleted { table: &'a str, keys: u64 },
+    /// The state of a job that the client is waiting for.
+    Job(&'a Job),
     /// A check has read this many keys.
     Checked { table: &'a str, keys: u64 },
 }
@@ -95,10 +95,16 @@ impl<'a> Functions<'a> {
         Self { tables: self.tables.map(|tables| tables.observed(observer)), ..self }
     }
 
-    /// Deploys components without checking or registering their tables, as a restore does. Calls
-    /// fail if they use a table whose declaration is not registered.
+    /// Confirms effects that would otherwise prevent a deployment.
     #[must_use]
-    pub fn without_schema_changes(self) -> Self {
+    pub fn allowing(self, allow: Allow) -> Self {
+        Self { allow, ..self }
+    }
+
+    /// Changes aliases without registering tables or checking timers, as a restore does. Calls fail
+    /// if they use a table whose declaration is not registered.
+    #[must_use]
+    pub fn unchecked(self) -> Self {
         Self { tables: None, ..self }
     }
 }
@@ -119,7 +125,7 @@ impl Client {
 
     /// Returns the handle for function management.
     pub fn functions(&self) -> Functions<'_> {
-        Functions { client: self, tables: Some(self.tables()) }
+        Functions { client: self, tables: Some(self.tables()), allow: Allow::default() }
     }
 
     /// Returns the handle for timers.

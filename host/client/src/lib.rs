@@ -120,7 +120,7 @@ pub use aspen_protocol::{
 };
 pub use bytes::Bytes;
 pub use client::Client;
-pub use consumer::{Consumer, ConsumerOptions, ConsumerProgress, PausedConsumer};
+pub use consumer::{Consumer, ConsumerOptions, ConsumerProgress, PausedConsumer, is_consumer_key};
 pub use error::{Error, ErrorKind};
 pub use functions::{
     CallReply, DryRunReply, Invocation, LogPosition, QueryReply, Route, Subscription,

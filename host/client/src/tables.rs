@@ -1,8 +1,7 @@
 //! Tables: typed reads and watches, imports, consistency checks and schema changes.
 //!
 //! Functions declare and write tables; see `docs/guides/tables.md`. Uploading a component registers
-//! its tables. Everything here is built from ordinary reads and transactions, so it requires
-//! permissions on the keys under `@table/NAME/`.
+//! its tables. Everything here requires permissions on the keys under `@table/NAME/`.
 //!
 //! ```no_run
 //! # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::Error> {
@@ -17,13 +16,17 @@
 mod catalog;
 mod batch;
 mod rewrite;
-mod deploy;
+mod import;
+mod copy;
+mod jobs;
+pub(crate) mod dependents;
+pub(crate) mod deploy;
+mod runner;
 mod check;
 mod read;
 
-pub use aspen_tables::descriptor::{
-    Descriptor, IndexDescriptor, IndexState, Migration, TableState,
-};
+pub use aspen_core::state::{Allow, Job, JobFailure, JobPhase, JobSpec, JobTask};
+pub use aspen_tables::descriptor::{Descriptor, IndexDescriptor, TableState};
 pub use aspen_tables::evolve::Change as SchemaChange;
 pub use aspen_tables::layout::Selection;
 pub use aspen_tables::schema::{Field, Index, IndexKind, Previous, Schema};
@@ -33,6 +36,6 @@ pub use aspen_tables::write::Total;
 pub use aspen_tables::{TableError, TableErrorKind};
 
 pub use self::check::{CheckReport, Problem, ProblemKind};
+pub use self::import::{ImportMode, VERSION_FIELD, check_row_version};
 pub use self::read::{Query, Row, RowChange, RowPage, RowWatch};
-pub use self::rewrite::ImportMode;
 pub use crate::handles::{SchemaEvent, SchemaObserver, Tables};

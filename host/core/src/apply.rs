@@ -25,6 +25,7 @@ mod call;
 mod components;
 mod uploads;
 mod timers;
+mod jobs;
 mod prepare;
 mod decide;
 mod idempotency;
@@ -158,7 +159,7 @@ fn run<S: State>(
     let deploy = &Deploy { context, tenant: entry.tenant.as_ref() };
     match &entry.command {
         Command::OpenSession => Ok(open_session(state, context).into()),
-        Command::Transact(transact) => transact::run(state, context, transact),
+        Command::Transact(transact) => transact::run(state, context, transact, true),
         Command::Call(call) => call::run(state, functions, context, call, None),
         Command::Upload(upload) => Ok(components::upload(state, functions, deploy, upload)?.into()),
         Command::Tick => {
@@ -184,9 +185,12 @@ fn run<S: State>(
         Command::Canary { name, canary, source } => {
             Ok(components::canary(state, deploy, name, canary.as_ref(), source.as_ref())?.into())
         }
-        Command::SetTimer(new) => timers::set(state, context, new),
+        Command::SetTimer(new) => timers::set(state, functions, context, new),
         Command::CancelTimer(id) => timers::cancel(state, context, id),
         Command::RetryTimer(id) => timers::retry(state, context, id),
+        Command::StartJob(spec) => jobs::start(state, context, spec),
+        Command::CancelJob { id, spec } => jobs::cancel(state, context, *id, spec),
+        Command::AdvanceJob(step) => jobs::advance(state, context, step),
         Command::Unpause => Ok(timers::unpause(state).into()),
         Command::SwitchProfile(profile) => Ok(switch_profile(state, functions, *profile)?.into()),
         Command::UploadPart(part) => Ok(uploads::part(state, context, part)?.into()),

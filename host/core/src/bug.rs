@@ -160,12 +160,18 @@ pub enum Bug {
     RawErrors,
     /// A client reports a write as not applied although the reply to an attempt was lost.
     ForgetLostReply,
-    /// An index is built before every shard maintains it.
+    /// Rows are copied before every shard logs the changes to them.
     EarlyBackfill,
-    /// A backfill rewrites rows without validating that they are unchanged.
+    /// A job copies or moves rows without validating that they are unchanged.
     BlindBackfill,
     /// A function maintains only the indexes that its own component declares.
     DeclaredIndexes,
+    /// A job switches without copying the rows that changed just before writes were paused.
+    UndrainedSwitch,
+    /// Functions keep writing while a job copies the last changed rows.
+    UnpausedSwitch,
+    /// A job switches although some rows violate the new schema.
+    UnvalidatedSwitch,
     /// A cross-shard query reads at the time of the slowest shard.
     EarlySnapshot,
     /// A cross-shard query does not wait for prepared transactions.
@@ -207,7 +213,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 91] = [
+    pub const ALL: [Bug; 94] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -280,6 +286,9 @@ impl Bug {
         Bug::EarlyBackfill,
         Bug::BlindBackfill,
         Bug::DeclaredIndexes,
+        Bug::UndrainedSwitch,
+        Bug::UnpausedSwitch,
+        Bug::UnvalidatedSwitch,
         Bug::EarlySnapshot,
         Bug::SnapshotIgnoresLocks,
         Bug::UnvalidatedSnapshot,

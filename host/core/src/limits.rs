@@ -162,6 +162,25 @@ pub const TIMER_ARGS_BYTES_MAX: usize = 4 << 10;
 /// The allowed range for a timer's interval, in milliseconds: one second to ten 365-day years.
 pub const TIMER_INTERVAL_MS: std::ops::RangeInclusive<u64> = 1000..=10 * 365 * 24 * 3_600_000;
 
+/// Maximum delay before a timer that failed for a transient reason runs again: one minute. The
+/// delay starts at one second and doubles.
+pub const TIMER_RETRY_MS_MAX: u64 = 60_000;
+
+/// Maximum number of schema change jobs that run at a time. One node runs all of them.
+pub const JOBS_RUNNING_MAX: usize = 16;
+
+/// Maximum number of jobs that are listed, including finished ones. They fit in one response.
+pub const JOBS_KEPT_MAX: usize = 64;
+
+/// Maximum number of tables that one job changes: all that a component can declare.
+pub const JOB_TABLES_MAX: usize = 64;
+
+/// Maximum length of a job's error message, which is enough to name ten rows.
+pub const JOB_MESSAGE_BYTES_MAX: usize = 8 << 10;
+
+/// How long health checks report a failed job: one day.
+pub const JOB_FAILURE_REPORTED_MS: u64 = 86_400_000;
+
 /// Maximum number of outcomes that a session retains for deduplication. This is also the number of
 /// requests that one client may have in flight on one shard.
 pub const SESSION_WINDOW: usize = 1024;
@@ -347,9 +366,10 @@ pub const REPLICATION_FACTORS: [u8; 3] = [1, 3, 5];
 /// The default replication factor.
 pub const REPLICATION_FACTOR_DEFAULT: u8 = 3;
 
-const _: () = assert!(TXN_BYTES_MAX + TXN_OPS_MAX * 64 <= ENTRY_BYTES_MAX);
+const _: () = assert!(TXN_BYTES_MAX + 2 * TXN_OPS_MAX * 64 <= ENTRY_BYTES_MAX);
 const _: () = assert!(COMPONENT_BYTES_MAX + 4096 <= ENTRY_BYTES_MAX);
-const _: () = assert!(TXN_BYTES_MAX + TXN_OPS_MAX * CHANGE_OVERHEAD_BYTES <= CHANGE_SET_BYTES_MAX);
+const _: () =
+    assert!(TXN_BYTES_MAX + 2 * TXN_OPS_MAX * CHANGE_OVERHEAD_BYTES <= CHANGE_SET_BYTES_MAX);
 const _: () = assert!(
     (EXPIRE_KEYS_MAX + LEASE_KEYS_MAX) * (KEY_BYTES_MAX + CHANGE_OVERHEAD_BYTES)
         <= CHANGE_SET_BYTES_MAX

@@ -15,4 +15,7 @@ pub use change::{PlacementChange, PlacementError};
 pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas, ShardLayout, is_host_name, key_of};
 pub use router::{ShardCountError, ShardRouter, range_tag, tag, tag_hash};
 pub use routing::{Routing, TagSource};
-pub use table_keys::{TABLE_PREFIX, descriptor_key, is_descriptor_key, is_table_key};
+pub use table_keys::{
+    TABLE_PREFIX, descriptor_key, is_change_marker, is_descriptor_key, is_table_key,
+};
+pub(crate) use table_keys::{row_tag, rows_with_tag, shard_tag};

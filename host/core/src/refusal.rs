@@ -12,11 +12,12 @@ use crate::access::share_of;
 use crate::ids::{LayoutId, LeaseId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
-    ALIASES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX,
-    LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX, PREPARED_MAX, QUOTAS_MAX,
-    RANGE_READ_KEYS_MAX, READ_BYTES_MAX, READS_BYTES_MAX, RESULTS_BYTES_MAX, TIMER_ARGS_BYTES_MAX,
-    TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX, TIMERS_BYTES_MAX, TIMERS_MAX, TXN_BYTES_MAX,
-    TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
+    ALIASES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, JOBS_RUNNING_MAX,
+    LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX,
+    PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READ_BYTES_MAX, READS_BYTES_MAX,
+    RESULTS_BYTES_MAX, TIMER_ARGS_BYTES_MAX, TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX,
+    TIMERS_BYTES_MAX, TIMERS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX,
+    VALS_BYTES_MAX,
 };
 use crate::placement::Routing;
 
@@ -244,6 +245,30 @@ pub enum Refusal {
     /// id has been or will be applied.
     #[snafu(display("the request was not routed by the current shard {current}: reconnect"))]
     WrongLayout { current: LayoutId },
+    /// A job is malformed or does not exist.
+    #[snafu(display("the job is invalid or does not exist: see `aspen table jobs`"))]
+    BadJob,
+    /// Another job has one of the tables, or the alias.
+    #[snafu(display(
+        "job {id} is changing the same table or alias: wait for it, or run `aspen table cancel \
+         {id}`"
+    ))]
+    JobRunning { id: u64 },
+    /// A job has passed the point at which it can be canceled.
+    #[snafu(display("job {id} has switched to the new schema and cannot be canceled"))]
+    JobCommitted { id: u64 },
+    /// Too many jobs are running.
+    #[snafu(display(
+        "at most {JOBS_RUNNING_MAX} jobs run at a time, and a quarter of that per tenant: see \
+         `aspen table jobs`"
+    ))]
+    TooManyJobs,
+    /// A timer's function has other parameters than when the timer was set.
+    #[snafu(display(
+        "the function's parameters have changed since the timer was set: set the timer again, or \
+         restore them and retry it"
+    ))]
+    ParametersChanged,
 }
 
 /// A shard resource that is divided among tenants.

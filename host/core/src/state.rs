@@ -15,6 +15,7 @@ mod shard;
 mod internal;
 mod timer;
 mod timer_queue;
+mod job;
 mod model;
 mod hash;
 
@@ -22,6 +23,7 @@ pub use catalog_log::{CatalogChange, CatalogItem, CatalogLog};
 pub use change_log::{ChangeLog, ChangeLogStatus, Retention};
 pub use hash::{StateHash, Verification, hash_state};
 pub use internal::Internal;
+pub use job::{Allow, Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask};
 pub use lease::{LeaseChanges, LeaseImage, Leases};
 pub use model::Model;
 pub use quota::{Amount, Quota, QuotaLimit, Quotas};
@@ -32,7 +34,7 @@ pub use timer::{
     Authority, FirstRun, KeyLimit, LastRun, NewTimer, Timer, TimerChange, TimerId, TimerRun,
     TimerState,
 };
-pub use timer_queue::{QueuedTimer, TimerFilter, TimerPage, TimerQueue};
+pub use timer_queue::{QueuedTimer, TimerFilter, TimerHealth, TimerPage, TimerQueue};
 pub use tombstone::{TombstoneChanges, Tombstones};
 pub(crate) use upload::upload_row;
 pub use upload::{UploadId, UploadParts, Uploads};

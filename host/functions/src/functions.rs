@@ -10,6 +10,7 @@ use aspen_core::refusal::Refusal;
 use aspen_core::view::{HostError, View};
 use bytes::Bytes;
 use snafu::ResultExt;
+use std::sync::Arc;
 
 use crate::call::arguments::arguments;
 use crate::call::pool::InstancePool;
@@ -168,6 +169,15 @@ impl Functions for WasmFunctions {
         #[cfg(madsim)]
         let result = result.map(|result| self.injected.apply_to(result, input.profile));
         result
+    }
+
+    fn manifest(
+        &self,
+        view: &dyn View,
+        component: &ComponentHash,
+    ) -> Result<Option<Arc<Manifest>>, HostError> {
+        let ready = self.cache.get(component, || view.components().component(component))?;
+        Ok(ready.map(|ready| ready.manifest.clone()))
     }
 
     fn runs(&self, profile: ProfileId) -> bool {

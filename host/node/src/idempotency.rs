@@ -13,21 +13,26 @@ use aspen_core::transaction::Operation;
 use aspen_protocol::Request;
 use tokio::time::{Instant, sleep_until};
 
-use crate::access::KnownClient;
+use crate::access::{AccessControl, KnownClient};
 use crate::limits::IDEMPOTENCY_EXPIRY_INTERVAL;
 use crate::replica::Replica;
 use crate::replication::{LocalNode, ShardJobs};
 
 /// Removes the idempotency key from a request, and sets the fields that a client must not choose.
-pub fn take_claim(request: &mut Request, client: Option<&KnownClient>) -> Option<Arc<Claim>> {
+pub fn take_claim(
+    access: &AccessControl,
+    request: &mut Request,
+    client: Option<&KnownClient>,
+) -> Option<Arc<Claim>> {
     let claim = request.take_claim()?;
     let principal = client.and_then(|client| client.principal.get());
     let function = request.call().map(|call| (&call.component, &call.function));
     let operations = request.transact().into_iter().flat_map(|it| it.operations());
     let gets: Vec<_> = operations.filter(|it| matches!(it, Operation::Get(_))).collect();
+    let unnamed = if access.grants.epoch() == 0 { Claim::ANYONE } else { Claim::OPERATOR };
     Some(Arc::new(Claim {
         arguments: Fingerprint::of(&(claim.arguments, function, gets)),
-        principal: principal.map_or(Owner::ADMIN, |principal| Owner::of(&principal.name)),
+        principal: principal.map_or(unnamed, |principal| Owner::of(&principal.name)),
         owner: client.map_or(Owner::ADMIN, |client| client.owner),
         ..*claim
     }))

@@ -19,6 +19,7 @@
 //! - `access`: RBAC, budgets and the audit log
 //! - `functions`: uploads, admission control, queries and timers
 //! - `live`: live queries
+//! - `jobs`: schema changes that run in the background
 //! - `monitoring`: status, metrics and request logs
 //! - `writes`: validating and proposing client commands
 //! - `idempotency`: the ownership and expiry of idempotency keys
@@ -53,6 +54,7 @@ mod reads;
 mod access;
 mod functions;
 mod live;
+mod jobs;
 mod monitoring;
 mod writes;
 mod idempotency;

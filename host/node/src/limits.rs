@@ -202,6 +202,13 @@ pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// shards, checks therefore become less frequent, which keeps the overhead of idle shards low.
 pub const EXPIRY_CHECK_SHARE: Duration = Duration::from_millis(1);
 
+/// How long a staging alias without a job is kept: one hour, in which a client can upload the
+/// component to every shard.
+pub const STAGING_IDLE_MS: u64 = 3_600_000;
+
+/// The interval between checks for such aliases. Each check reads all aliases.
+pub const STAGING_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Interval between checks for expired idempotency keys. A delay only wastes disk space.
 pub const IDEMPOTENCY_EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -85,6 +85,9 @@ fn of_command(command: &Command) -> Option<String> {
         Command::RetryTimer(id) => format!("timer {} of {} retried", id.name, id.component),
         Command::Release { owner, leases: false } => format!("owner {owner} released"),
         Command::Release { owner, leases: true } => format!("owner {owner} released, with leases"),
+        Command::StartJob(spec) if spec.is_valid() => format!("job started: {spec}"),
+        Command::CancelJob { id, .. } => format!("job {id} canceled"),
+        Command::StartJob(_) | Command::AdvanceJob(_) => return None,
         Command::Unpause => "timers unpaused".into(),
         Command::Retain(Retention { ms, bytes }) => format!("retention {ms} ms, {bytes} bytes"),
         Command::SetQuota { prefix, limit: Some(QuotaLimit { keys, bytes }) } => {

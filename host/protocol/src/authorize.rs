@@ -28,6 +28,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
             Ok(())
         }
         Request::Components | Request::Quotas { .. } | Request::Time { .. } => Ok(()),
+        Request::Jobs { .. } => Ok(()),
         Request::AddSignature { name, .. } => grant.deploy(name),
         Request::Audit { .. } | Request::SetBudget { .. } => grant.require(Permission::Admin),
         // View ids are random, so only the client that opened the view knows its id.
@@ -131,7 +132,15 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::CancelTimer(id) | Command::RetryTimer(id) => {
             manage_timers(grant, Some(&id.component))
         }
+        Command::StartJob(spec) | Command::CancelJob { spec, .. } => {
+            spec.alias().map_or(Ok(()), |alias| grant.deploy(alias))?;
+            spec.keys().into_iter().try_for_each(|keys| {
+                grant.require(Permission::Read(keys.clone()))?;
+                grant.require(Permission::Write(keys))
+            })
+        }
         Command::Retain(_)
+        | Command::AdvanceJob(_)
         | Command::SetQuota { .. }
         | Command::Unpause
         | Command::Release { .. } => grant.require(Permission::Admin),

@@ -37,9 +37,8 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
     };
     let surcharge = match request {
         Request::OpenView { .. }
-        | Request::Write { command: Command::Upload(_) | Command::FinishUpload { .. }, .. } => {
-            HEAVY_UNITS
-        }
+        | Request::Write { command: Command::Upload(_) | Command::FinishUpload { .. }, .. }
+        | Request::Write { command: Command::StartJob(_), .. } => HEAVY_UNITS,
         Request::OpenHistorical { .. }
         | Request::QueryHistorical { .. }
         | Request::ReplayCall { .. } => SEARCH_UNITS,

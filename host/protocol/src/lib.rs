@@ -39,7 +39,7 @@ pub use info::{
     Holdings, LeaseInfo, LeasePage, NodePaths, NodeStatus, ReplayedCall, ReplicaStatus,
     TimingStatus, ViewInfo,
 };
-pub use metrics::{NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
+pub use metrics::{JobHealth, NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
 pub use parameters::{
     ChangesFrom, ChangesRequest, Consistency, JoinProof, LiveCursor, LiveUpdate, PROTOCOL_VERSION,
     Query, ScanRequest, UNROUTED,

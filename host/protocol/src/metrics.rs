@@ -9,6 +9,7 @@ use crate::info::{ClientUsage, DiskUse, ReplicaStatus, TimingStatus};
 use aspen_core::function::{FunctionStatistics, Histogram};
 use aspen_core::ids::{ComponentHash, Name, NodeId};
 use aspen_core::key::Key;
+use aspen_core::state::TimerHealth;
 
 /// A node's metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +54,20 @@ pub struct NodeActivity {
     /// The keys that have recently caused the most conflicts. Each key's conflicts are counted from
     /// the time that it entered this list.
     pub hot_keys: Vec<(Key, u64)>,
+    /// The sum of failed timers, and the longest delay, over the shards that this node leads.
+    pub timers: TimerHealth,
+    /// The schema change jobs, if this node runs them.
+    pub jobs: JobHealth,
+}
+
+/// The state of the schema change jobs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobHealth {
+    pub running: u64,
+    /// The number of recent failures that no later job has resolved.
+    pub failed: u64,
+    /// The longest time that a running job has made no progress, in milliseconds.
+    pub stalled_ms: u64,
 }
 
 /// A request category.

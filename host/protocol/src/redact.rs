@@ -17,7 +17,7 @@ use aspen_core::function::{CallEndKind, CallRecord, FunctionStatistics, GuestFau
 use aspen_core::ids::{Caller, ComponentRef, Owner};
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{Quota, Timer, TimerId};
+use aspen_core::state::{Job, JobFailure, Quota, Timer, TimerId};
 
 /// The placeholder for a key that the client may not see.
 pub const HIDDEN: &str = "<hidden>";
@@ -70,6 +70,7 @@ impl<'a> Redactor<'a> {
             Response::Timers(page) if !grant.allows(&Permission::Backup) => {
                 page.timers.iter_mut().for_each(|timer| self.timer(timer));
             }
+            Response::Jobs(all) => all.retain_mut(|job| self.job(job)),
             Response::Quotas(all) => self.quotas(all),
             Response::Metrics(metrics) => self.metrics(metrics),
             Response::Statistics(all) => self.statistics(all),
@@ -195,6 +196,21 @@ impl<'a> Redactor<'a> {
         if let Some(Err(refusal)) = timer.last.as_mut().map(|last| &mut last.ended) {
             self.refusal(refusal);
         }
+    }
+
+    /// Returns false if the client may not see the job at all. Its messages may quote rows.
+    fn job(&self, job: &mut Job) -> bool {
+        let grant = self.grant;
+        if job.spec.keys().into_iter().all(|keys| grant.allows(&Permission::Read(keys))) {
+            return true;
+        }
+        job.cursor = None;
+        job.error.iter_mut().for_each(|error| *error = HIDDEN.into());
+        if let Some(JobFailure::Rejected(reason)) = &mut job.failure {
+            *reason = HIDDEN.into();
+        }
+        grant.allows(&Permission::Observe)
+            || job.spec.alias().is_some_and(|alias| grant.deploy(alias).is_ok())
     }
 
     /// Removes the parts of a cause that may concern keys that the watcher may not read.

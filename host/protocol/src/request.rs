@@ -28,7 +28,7 @@ use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::limits::IDEMPOTENCY_RESULT_BYTES_MAX;
 use aspen_core::placement::PlacementChange;
 use aspen_core::state::{
-    CatalogChange, ChangeLogStatus, NewTimer, Quota, TimerFilter, TimerPage, Verification,
+    CatalogChange, ChangeLogStatus, Job, NewTimer, Quota, TimerFilter, TimerPage, Verification,
 };
 use aspen_core::transaction::{Read, Transact};
 use aspen_core::view::{Alias, At, Page, Record};
@@ -285,6 +285,9 @@ requests! {
         /// If true, `shard` coordinates the call or transaction across shards.
         cross_shard: bool,
     } as Write;
+
+    /// List the schema change jobs. Must be sent to the leader of `shard`, which is shard 0.
+    read Jobs { shard: ShardId } -> Jobs(Vec<Job>);
 }
 
 impl Request {

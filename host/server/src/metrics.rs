@@ -12,7 +12,7 @@ use std::path::Path;
 
 use aspen_core::function::{FunctionStatistics, Histogram};
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_protocol::{ClientUsage, NodeMetrics, ReplicaStatus};
+use aspen_protocol::{ClientUsage, NodeActivity, NodeMetrics, ReplicaStatus};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text, text};
 use prometheus_client::metrics::MetricType;
@@ -203,6 +203,18 @@ impl Nodes {
         histograms(out, "snapshot_duration_seconds", help, snapshots)?;
         let help = "Watch lag, measured after each page of changes.";
         histograms(out, "watch_lag_seconds", help, each().map(|(of, it)| (of, &it.watch_lag)))?;
+        let mut gauge = |name, help, value: fn(&NodeActivity) -> f64| {
+            gauges(out, name, help, each().map(|(of, it)| (of, value(it))))
+        };
+        let help = "Timers whose last run failed, up to 1,000 per shard that this node leads.";
+        gauge("timers_failed", help, |it| it.timers.failed as f64)?;
+        let help = "Time since the earliest pending timer was due, on shards that this node leads.";
+        gauge("timers_overdue_seconds", help, |it| it.timers.overdue_ms as f64 / 1e3)?;
+        gauge("jobs_running", "Schema changes that this node runs.", |it| it.jobs.running as f64)?;
+        let help = "Schema changes that failed within a day, and were not repeated or canceled.";
+        gauge("jobs_failed", help, |it| it.jobs.failed as f64)?;
+        let help = "Longest time for which a running schema change has made no progress.";
+        gauge("jobs_stalled_seconds", help, |it| it.jobs.stalled_ms as f64 / 1e3)?;
         let peers = each().flat_map(|(of, it)| {
             it.peer_lag.iter().map(move |(peer, lag)| {
                 (with(of.clone(), "peer", peer.get().to_string()), *lag as f64)

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `sample` | every type, with the rows of `guest-sdk/table-vectors.json` |
 //! | `class` | reserved and colliding names, several pages, and fields that only one side knows |
-//! | `moving` | a pending migration: row 1 has version 1, and row 2 was rewritten in version 2 |
+//! | `moving` | one row, which was migrated from version 1 to version 2 |
 //!
 //! The key `tables/time` holds a timestamp from before the migration started. After it, row 0 of
 //! `class` was updated and row 300 was deleted.
@@ -20,10 +20,21 @@ use serde_json::{Value, json};
 const COMPONENT: &str = r#"(component
   (type $cases (enum "first" "second"))
   (import "class-row" (type $row (eq $cases)))
-  (core module $m (func (export "run") (param i32)))
+  (core module $m
+    (memory (export "memory") 1)
+    (func (export "realloc") (param i32 i32 i32 i32) (result i32) (i32.const 16))
+    (func (export "run") (param i32))
+    ;; Returns ROWS from ["moving", ROWS].
+    (func (export "migrate") (param i32 i32) (result i32)
+      (i32.store (i32.const 4) (i32.add (local.get 0) (i32.const 8)))
+      (i32.store (i32.const 8) (i32.sub (local.get 1) (i32.const 8)))
+      (i32.const 0)))
   (core instance $i (instantiate $m))
+  (alias core export $i "memory" (core memory $memory))
+  (alias core export $i "realloc" (core func $realloc))
   (func (export "run") (param "row" $row) (canon lift (core func $i "run")))
-  (func (export "aspen-migrate") (param "row" u32) (canon lift (core func $i "run"))))"#;
+  (func (export "aspen-migrate") (param "rows" (list u8)) (result (result (list u8) (error string)))
+    (canon lift (core func $i "migrate") (memory $memory) (realloc $realloc))))"#;
 
 /// Returns the component that the clients are generated from.
 pub fn source() -> Vec<u8> {
@@ -41,7 +52,7 @@ pub async fn load(client: &Client) -> Timestamp {
     load_sample(client).await;
     let class = |id: u32, case| json!({"self": -1, "from": id, "at": case, "unitPrice": id % 3});
     import(client, "class", (0..=300).map(|id| class(id, "2nd")).collect()).await;
-    import(client, "moving", [1, 2].map(|id| json!({"id": id, "price": 5})).into()).await;
+    import(client, "moving", vec![json!({"id": 2, "price": 500})]).await;
     let time = client.watermark(KeyRange::all()).await.unwrap().time;
     client.put("tables/time", time.get().to_string()).await.unwrap();
 
@@ -51,9 +62,7 @@ pub async fn load(client: &Client) -> Timestamp {
     let last = primary_key("class", ROWS, &[-1, 300].map(FieldValue::from)).unwrap();
     client.forced().delete(last).await.unwrap();
     client.tables().check("class", true).await.unwrap();
-    let failed = client.functions().upload("tables", component("undeclared", 2)).await;
-    assert!(client.tables().describe("moving").await.unwrap().migration.is_some(), "{failed:?}");
-    import(client, "moving", vec![json!({"id": 2, "price": 500})]).await;
+    client.functions().upload("tables", component("undeclared", 2)).await.unwrap();
     time
 }
 

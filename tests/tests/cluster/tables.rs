@@ -1,6 +1,7 @@
 //! Tables in combination with shards, history, watches, access control and forced writes.
 
 mod changes;
+mod dependents;
 
 use aspen_client::tables::{ImportMode, ProblemKind, Query, Row, Schema};
 use aspen_client::{
@@ -247,28 +248,27 @@ async fn permissions_and_key_scopes_apply_to_tables() {
     let write = async |client| execute(client, 1, Upsert, row(1, "blue", Some(9), 1)).await;
     let outsider = tenant(&cluster, &admin, "outsider", &all[..2]).await.client;
     let reader = tenant(&cluster, &admin, "reader", &all[..3]).await.client;
-    let writer = tenant(&cluster, &admin, "writer", &all).await.client;
-    let all = [&all[..], &["query:item"]].concat();
     let owner = tenant(&cluster, &admin, "owner", &all).await.client;
     for result in [
         outsider.tables().get(ITEM, key(1), ReadAt::Latest).await.map(drop),
         reader.tables().drop_table(ITEM).await,
         upload(&reader, &schema(1, &INDEXES)).await.map(drop),
         upload(&reader, &schema(2, &[])).await.map(drop),
-        upload(&writer, &schema(2, &[])).await.map(drop),
     ] {
         assert_fails(result, ErrorKind::PermissionDenied, "");
     }
     write(&outsider).await.unwrap();
 
     // Skipping the registration does not give a component more than its deployer has.
-    let unchecked = outsider.functions().without_schema_changes();
+    let unchecked = outsider.functions().unchecked();
     unchecked.upload(ITEM, component(&schema(1, &[]))).await.unwrap();
     assert_fails(execute(&outsider, 1, Get, key(1)).await, ErrorKind::FunctionFault, "key scope");
+    admin.functions().remove_alias(ITEM).await.unwrap();
     upload(&reader, &schema(1, &["by_color"])).await.unwrap();
     execute(&reader, 1, Scan, scan("by_color", vec!["s1".into()])).await.unwrap();
     assert_fails(write(&reader).await, ErrorKind::FunctionFault, "key scope");
 
+    admin.functions().remove_alias(ITEM).await.unwrap();
     upload(&owner, &schema(2, &INDEXES)).await.unwrap();
     execute(&owner, 9, Insert, row(9, "gray", Some(10), 1)).await.unwrap();
     let (names, keys) = (ITEM.parse().unwrap(), vec!["@table/other/*".parse().unwrap()]);
@@ -278,22 +278,76 @@ async fn permissions_and_key_scopes_apply_to_tables() {
     cluster.stop().await;
 }
 
+async fn set_quota(client: &Client, prefix: &str, limit: Option<u64>) {
+    let limit = limit.map(|it| QuotaLimit { keys: Some(it), bytes: Some(100 * it) });
+    client.admin().set_quota(&prefix.parse().unwrap(), limit).await.unwrap();
+}
+
 #[tokio::test]
-async fn index_build_stops_at_a_quota_and_resumes() {
-    let (cluster, client) = start(&[], 24).await;
-    let (prefix, limit) = ("@table/item/*".parse().unwrap(), Some(3));
-    client.admin().set_quota(&prefix, Some(QuotaLimit { keys: limit, bytes: None })).await.unwrap();
+async fn over_a_quota_builds_are_undone_and_freeing_space_works() {
+    let (cluster, client) = start(&INDEXES[1..], 24).await;
+    execute(&client, 2, Upsert, row(2, "red", None, 100)).await.unwrap();
+    set_quota(&client, "@table/item/*", Some(3)).await;
     let insert = execute(&client, 30, Insert, row(30, "red", None, 1)).await;
     assert_fails(insert, ErrorKind::ResourceExhausted, "quota");
-    let build = upload(&client, &schema(1, &["by_color"])).await;
-    assert_fails(build, ErrorKind::ResourceExhausted, "quota");
-    let query = Query::index("by_color", []);
-    let scan = || client.tables().scan(ITEM, &query, ReadAt::Latest);
-    assert_fails(scan().await, ErrorKind::FailedPrecondition, "is being built");
-    // The stalled build does not block a component that does not declare the index.
-    upload(&client, &schema(1, &[])).await.unwrap();
-    client.admin().set_quota(&prefix, None).await.unwrap();
-    client.tables().resume(ITEM).await.unwrap();
-    assert_eq!(scan().await.unwrap().rows.len(), 24);
+    let build = upload(&client, &schema(1, &INDEXES)).await;
+    assert_fails(build, ErrorKind::FailedPrecondition, "needs space");
+    assert_eq!(audit(&client).await.unwrap().len(), 24);
+    client.tables().drop_index(ITEM, "by_price").await.unwrap();
+    for id in 0..24 {
+        execute(&client, id, Delete, key(id)).await.unwrap();
+    }
+    assert_eq!(stored(&client, "index/").await, []);
+    client.tables().drop_table(ITEM).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn quota_of_a_tag_covers_its_rows() {
+    let (cluster, client) = start(&["by_color"], 16).await;
+    client.put("{s1}/plain", "").await.unwrap();
+    set_quota(&client, "{s1}/*", Some(4)).await;
+    let insert = |id| execute(&client, id, Insert, row(id, "red", None, 1));
+    insert(17).await.unwrap();
+    assert_fails(insert(25).await, ErrorKind::ResourceExhausted, "{s1}/*");
+    // A full tenant blocks neither the others nor a migration.
+    insert(26).await.unwrap();
+    upload(&client, &schema(2, &INDEXES)).await.unwrap();
+    execute(&client, 1, Delete, key(1)).await.unwrap();
+    insert(25).await.unwrap();
+    assert_fails(insert(33).await, ErrorKind::ResourceExhausted, "{s1}/*");
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn sequence_skips_explicit_ids() {
+    let (cluster, client) = start(&[], 0).await;
+    let with_id = |id: u32| [&["s0".into(), id.into()], &row(0, "red", None, 1)[2..]].concat();
+    let next = async || execute(&client, 0, NextId, vec!["s0".into()]).await.unwrap();
+    execute(&client, 0, Insert, with_id(u32::MAX)).await.unwrap();
+    assert_eq!(next().await, 1.into());
+    for id in (2..=20).chain([1000]) {
+        execute(&client, 0, Insert, with_id(id)).await.unwrap();
+    }
+    assert_eq!([next().await, next().await], [21, 22].map(Value::from));
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn cursor_of_another_selection_is_rejected() {
+    let (cluster, client) = start(&["by_color", "by_price"], 24).await;
+    let mut query = Query::index("by_price", ["s1".into()]);
+    query.limit = Some(1);
+    let cursor = client.tables().scan(ITEM, &query, ReadAt::Latest).await.unwrap().next.unwrap();
+    for (index, id, is_valid) in
+        [("by_price", 1, true), ("by_price", 0, false), ("by_color", 1, false)]
+    {
+        let mut input = scan(index, vec![shop(id).into()]);
+        input[6] = Value::Bytes(cursor.clone());
+        assert_eq!(execute(&client, id, Scan, input).await.is_ok(), is_valid);
+        let mut query = Query::index(index, [shop(id).into()]);
+        query.after = Some(cursor.clone());
+        assert_eq!(client.tables().scan(ITEM, &query, ReadAt::Latest).await.is_ok(), is_valid);
+    }
     cluster.stop().await;
 }

@@ -300,17 +300,18 @@ async fn check_versions(client: &Client, time: Timestamp) {
         assert!(error.to_string().contains(text), "{error}");
     };
     let new = MovingTable::new(client.clone());
-    check(new.get(1, ReadAt::Latest).await.unwrap_err(), "found version 1");
-    check(new.scan().all().await.unwrap_err(), "found version 1");
-    check(new.prices().total().await.unwrap_err(), "found version 1");
+    let at = ReadAt::Time(time);
+    check(new.get(2, at).await.unwrap_err(), "found version 1");
+    check(new.scan().at(at).all().await.unwrap_err(), "found version 1");
+    check(new.prices().at(at).total().await.unwrap_err(), "found version 1");
 
     let declare = |ty| {
         let fields = json!([{"name": "id", "type": "u8"}, {"name": "price", "type": ty}]);
         let schema = json!({"name": "moving", "version": 1, "key": ["id"], "fields": fields});
         Table::new(client.clone(), &schema.to_string())
     };
-    let retyped = declare("u16").get::<MovingRow>(vec![1.into()], ReadAt::Latest).await;
-    check(retyped.unwrap_err(), "has no field `price: u16`");
+    let retyped = declare("u8").get::<MovingRow>(vec![2.into()], at).await;
+    check(retyped.unwrap_err(), "has no field `price: u8`");
 
     // An old client's watch stops at the migrated row, and a new client resumes from there.
     let old = declare("u32").select::<Changes<MovingRow>, ()>(None);

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use aspen_client::tables::{IndexState, TableState};
+use aspen_client::tables::TableState;
 use aspen_core::access::Signature;
 use aspen_core::entry::{Command, Entry, EntryBatch, Fingerprint};
 use aspen_core::ids::{Caller, ComponentHash, LayoutId, Name, Owner, Timestamp};
@@ -67,21 +67,20 @@ fn wire() -> Vec<String> {
 }
 
 fn texts() -> Vec<String> {
+    use TableState::*;
     let secret = Secret::from_bytes([9; 32]);
     let node = |addr: &str| PeerAddr { id: secret.public(), addr: addr.parse().unwrap() };
     let nodes = ["127.0.0.1:4000", "[::1]:4000", "node.example:4000"].map(node);
     let relay = Some("https://relay.example?token=t".parse().unwrap());
     let ticket = Ticket::new(300, nodes.into(), Some(secret)).unwrap().with_relay(relay);
     let name = Name::new("ada").unwrap();
-    let tables = [TableState::Live, TableState::Dropping, TableState::Dropped];
-    let indexes =
-        [IndexState::Building, IndexState::Readable, IndexState::Retiring, IndexState::Deleting];
+    let tables = [Ready, Copying, Draining, Switching, Cleaning, Dropping, Dropped];
     let mut lines = vec![
         format!("ticket: {ticket}"),
         format!("signed message: {}", Signature::message(&name, ComponentHash::of(b"wasm"))),
         format!("owner: {}", Owner::of(&name)),
         format!("idempotency key: {}", json!(Fingerprint::of(&"k"))),
-        format!("table and index states: {}", json!([tables, indexes])),
+        format!("table states: {}", json!(tables)),
     ];
     lines.extend(nodes.map(|node| format!("member address: {node}")));
     lines.extend(samples::<ScanToken>().map(|token| format!("scan token: {token}")));

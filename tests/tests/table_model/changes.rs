@@ -1,150 +1,231 @@
-//! Schema changes, which are gradual in the table and immediate in the model.
-//!
-//! The exception is a unique index that is incomplete. Its model is a partial index on the rows
-//! that were written since it was added.
+//! Schema changes, which are gradual in the table. The model changes only at the switch.
 
-use aspen_tables::TableErrorKind;
-use aspen_tables::descriptor::{Descriptor, IndexState};
-use aspen_tables::evolve::{self, Work};
+use aspen_tables::descriptor::{Descriptor, TableState};
 use aspen_tables::guest::Operation;
-use aspen_tables::row::{Row, epoch_of};
+use aspen_tables::layout::{self, MARKERS, ROWS, SHADOWS};
+use aspen_tables::row::Row;
 use aspen_tables::schema::{Index, IndexKind, Previous, Schema, field};
 use aspen_tables::types::Type;
-use aspen_tables::write::replace;
+use aspen_tables::value::Value;
+use aspen_tables::{TableError, TableErrorKind, evolve, shadow};
 
-use crate::world::{FIELDS_MIN, PRICE, World, migrated};
+use crate::world::{FIELDS_MIN, Job, PRICE, World};
 
 impl World {
-    /// Registers another declaration of the current version.
+    /// Deploys another declaration of the current version, which may widen the price.
     pub fn deploy(&mut self) {
-        let least = self.full.previous.as_ref().map_or(FIELDS_MIN, |it| it.fields.len());
-        let mut schema = self.full.clone();
-        schema.fields.truncate(least + self.below(schema.fields.len() + 1 - least));
-        let is_valid = |it: &Index| it.fields.iter().all(|it| field(&schema.fields, it).is_ok());
-        schema.indexes.retain(|index| is_valid(index) && self.below(2) == 0);
-        // Stay within the limit on the indexes that await deletion.
-        while self.table.indexes.iter().any(|it| self.table.index(&it.index.name) != Some(it))
-            && self.table.indexes.len() > 5
-        {
-            self.advance();
+        let mut schema = self.random_schema(FIELDS_MIN);
+        if self.below(4) == 0 {
+            schema.fields[PRICE].ty = Type::Option(Type::S64.into());
         }
-        while let Some(next) = evolve::register(Some(&self.table), &schema, "t").unwrap() {
-            self.store(next);
-        }
-        self.declarations.push(schema);
+        self.start(schema, 1);
     }
 
-    /// Starts a migration that changes the type and value of one field and may discard others.
+    /// Starts a migration that changes the price and may discard other fields. Some prices do not
+    /// fit the new type, and some become equal.
     pub fn migrate(&mut self) {
-        if self.table.migration.is_some() {
-            return;
-        }
         let kept = FIELDS_MIN + self.below(self.table.fields.len() + 1 - FIELDS_MIN);
-        let discarded = self.full.fields[kept..].to_vec();
-        let is_affected = |it: &Index| it.fields.iter().any(|it| field(&discarded, it).is_ok());
-        if let Some(next) = self.table.drop_indexes(|it| is_affected(&it.index)) {
-            self.store(next);
-        }
-        let Schema { version, fields, previous, .. } = &mut self.full;
-        *previous =
-            Some(Previous { fields: fields[..kept].into(), export: "aspen-migrate".into() });
-        *version += 1;
-        fields[PRICE].ty =
-            Type::Option(if *version % 2 == 0 { Type::S64 } else { Type::S32 }.into());
-        let outdated = std::mem::take(&mut self.declarations);
-        self.deploy();
-        for schema in outdated {
-            assert_eq!(self.table.admit(&schema).unwrap_err().kind(), TableErrorKind::Schema);
-        }
-        self.change("UPDATE t SET price = 1 - price", &[]).unwrap();
-        for field in discarded {
-            let reset = format!("UPDATE t SET {} = ?", field.name);
-            self.change(&reset, &[field.default_value().unwrap()]).unwrap();
-        }
+        let mut schema = self.random_schema(kept);
+        let fields = self.table.fields[..kept].into();
+        schema.previous = Some(Previous { fields, export: "aspen-migrate".into() });
+        schema.version += 1;
+        schema.fields[PRICE].ty = Type::Option(self.pick(&[Type::S16, Type::S32]).into());
+        let factor = self.pick(&[-1, -1, 0, 200]);
+        self.start(schema, factor);
     }
 
     pub fn drop_index(&mut self) {
         let at = self.below(self.full.indexes.len());
-        if let Some(next) = self.table.drop_indexes(|it| it.index == self.full.indexes[at]) {
-            self.store(next);
+        if self.table.state == TableState::Ready {
+            self.switch(self.table.without_index(&self.full.indexes[at].name));
+        }
+    }
+
+    pub fn cancel(&mut self) {
+        if self.job.take().is_some() {
+            self.reach("canceled change", true);
+            self.enter(TableState::Cleaning);
         }
     }
 
     /// Does a part of the pending work.
     pub fn advance(&mut self) {
-        let Some((work, next)) = self.table.next_step() else { return };
-        match work {
-            Work::Delete(prefixes) => {
-                self.keys.retain(|key, _| !prefixes.iter().any(|prefix| key.starts_with(prefix)));
-            }
-            Work::Backfill(epoch) => {
-                let mut keys = self.row_keys();
-                keys.retain(|key| epoch_of(&self.keys[key]) < Some(epoch));
-                let step = 1 + self.below(12);
-                if !keys.iter().take(step).all(|key| self.rewrite(key)) {
-                    self.reach("duplicate in a build", true);
-                    let undo = self.table.drop_indexes(|it| {
-                        it.state == IndexState::Building && it.index.kind == IndexKind::Unique
-                    });
-                    return self.store(undo.unwrap());
-                } else if keys.len() > step {
-                    return;
+        let step = 1 + self.below(12);
+        match self.table.state {
+            TableState::Copying | TableState::Draining => self.copy_some(step),
+            TableState::Switching => self.enter(TableState::Cleaning),
+            TableState::Cleaning => {
+                let table = self.table.clone();
+                let keys = self.rows_with(SHADOWS);
+                keys.iter().take(step).for_each(|key| shadow::settle(self, &table, key).unwrap());
+                if keys.is_empty() {
+                    let obsolete = shadow::obsolete(&table);
+                    self.keys.retain(|key, _| !obsolete.iter().any(|range| range.contains(key)));
+                    self.enter(TableState::Ready);
                 }
-                self.reach("completed build", self.table.migration.is_none());
-                self.reach("completed migration", self.table.migration.is_some());
             }
+            _ => {}
         }
-        self.store(next);
     }
 
     /// Deletes all rows, which must leave no index entries or groups.
     pub fn assert_nothing_leaks(&mut self) {
-        let (table, schema) = (self.table.clone(), self.declaration());
-        for key in self.row_keys() {
+        while self.table.state != TableState::Ready {
+            self.advance();
+        }
+        let table = self.table.clone();
+        let schema = self.declaration();
+        for key in self.rows_with(ROWS) {
             let row = Row::decode(&table, &self.keys[&key]).unwrap();
             let key = ["tag", "id"].map(|name| row.get(name).clone());
             self.execute(&schema, Operation::Delete, &key).unwrap();
         }
-        self.change("DELETE FROM t", &[]);
-        while self.table.next_step().is_some() {
-            self.advance();
-        }
         assert_eq!(self.keys, [].into());
     }
 
-    fn row_keys(&self) -> Vec<Vec<u8>> {
-        self.keys.keys().filter(|key| key.starts_with(b"@table/t/row/")).cloned().collect()
+    fn random_schema(&mut self, fields_min: usize) -> Schema {
+        let mut schema = Schema { version: self.table.version, ..self.full.clone() };
+        schema.fields.truncate(fields_min + self.below(schema.fields.len() + 1 - fields_min));
+        schema.fields[PRICE].ty = self.table.fields[PRICE].ty.clone();
+        let is_valid = |it: &Index| it.fields.iter().all(|it| field(&schema.fields, it).is_ok());
+        schema.indexes.retain(|index| is_valid(index) && self.below(3) == 0);
+        schema
     }
 
-    /// Brings a row up to date. Returns false if it is a duplicate.
-    fn rewrite(&mut self, key: &[u8]) -> bool {
-        let (table, schema) = (self.table.clone(), self.declaration());
-        let before = Row::decode(&table, &self.keys[key]).unwrap();
-        let mut values: Vec<_> = before.clone().into_entries().into_iter().map(|it| it.1).collect();
-        if let Some(migration) = table.migration_for(before.epoch) {
-            values = migrated(&schema, values[..migration.function.fields.len()].into());
+    fn start(&mut self, schema: Schema, factor: i128) {
+        if self.table.state != TableState::Ready {
+            return;
         }
-        let update = format!("UPDATE t SET epoch = {} WHERE tag = ? AND id = ?", table.epoch);
-        let expected = self.change(&update, &values[..2]).ok_or(TableErrorKind::Duplicate);
-        let after = Row::new(&table, table.fields.iter().map(|it| &it.name).zip(values)).unwrap();
-        let result = replace(self, key, Some(&before), Some(&after));
-        assert_eq!(result.map(|()| 1).map_err(|error| error.kind()), expected);
-        expected.is_ok()
+        match evolve::plan(Some(&self.table), &schema).unwrap().target {
+            Some(target) if self.table.needs_copy(&target) => {
+                self.store(self.table.copying_to(target));
+                self.job = Some(Job { schema, factor, uncopied: self.rows_with(ROWS) });
+            }
+            target => {
+                target.into_iter().for_each(|target| self.switch(target));
+                self.declarations.push(schema);
+            }
+        }
+    }
+
+    fn copy_some(&mut self, step: usize) {
+        let mut job = self.job.take().unwrap();
+        let is_first_pass = !job.uncopied.is_empty();
+        let mut keys = job.uncopied.split_off(job.uncopied.len().saturating_sub(step));
+        if !is_first_pass {
+            keys.extend(self.rows_with(MARKERS).into_iter().take(step));
+        }
+        for key in &keys {
+            if let Err(error) = self.copy(&job, key) {
+                return self.fail(&job, &error);
+            }
+            if !is_first_pass {
+                self.keys.remove(&layout::sibling("t", MARKERS, key));
+            }
+        }
+        let state = self.table.state;
+        match state {
+            TableState::Draining if keys.is_empty() => return self.commit(job),
+            TableState::Draining if self.below(4) == 0 => self.enter(TableState::Copying),
+            TableState::Copying if !is_first_pass && self.below(2) == 0 => {
+                self.enter(TableState::Draining);
+            }
+            _ => {}
+        }
+        self.job = Some(job);
+    }
+
+    fn copy(&mut self, job: &Job, key: &[u8]) -> Result<(), TableError> {
+        let table = self.table.clone();
+        let target = table.target.as_deref().unwrap();
+        let row = self.keys.get(key).map(|stored| {
+            let mut entries = Row::decode(&table, stored).unwrap().into_entries();
+            if let Some(previous) = &job.schema.previous {
+                entries.truncate(previous.fields.len());
+                if let Value::Integer(price) = &mut entries[PRICE].1 {
+                    *price = 1 + job.factor * *price;
+                }
+            }
+            Row::new(target, entries)
+        });
+        shadow::copy(self, target, key, row.transpose()?.as_ref())
+    }
+
+    /// Abandons a change, which must be impossible in the model too.
+    fn fail(&mut self, job: &Job, error: &TableError) {
+        self.change("BEGIN", &[]);
+        let next = self.table.entering(TableState::Switching);
+        assert!(!self.change_model(&next, Some(job)), "a valid change failed: {error}");
+        self.change("ROLLBACK", &[]);
+        let migrates = job.schema.previous.is_some();
+        self.has_failed |= migrates;
+        let situation = match error.kind() {
+            TableErrorKind::Duplicate if migrates => "duplicate in a migration",
+            TableErrorKind::Duplicate => "duplicate in a build",
+            _ => "overflow in a migration",
+        };
+        self.reach(situation, true);
+        self.enter(TableState::Cleaning);
+    }
+
+    fn commit(&mut self, job: Job) {
+        let next = self.table.entering(TableState::Switching);
+        assert!(self.change_model(&next, Some(&job)), "an invalid change succeeded");
+        self.store(next);
+        let migrates = job.schema.previous.is_some();
+        self.reach(if migrates { "completed migration" } else { "completed build" }, true);
+        self.reach("corrected migration", migrates && self.has_failed);
+        if migrates {
+            self.has_failed = false;
+            for outdated in std::mem::take(&mut self.declarations) {
+                self.table.admit(&outdated).unwrap_err();
+            }
+        }
+        self.declarations.push(job.schema);
+    }
+
+    /// Gives the model the schema `next`. Returns false if its rows violate that schema.
+    fn change_model(&self, next: &Descriptor, job: Option<&Job>) -> bool {
+        let unique = |table: &Descriptor| -> Vec<Index> {
+            let all = table.indexes.iter().map(|it| it.index.clone());
+            all.filter(|index| index.kind == IndexKind::Unique).collect()
+        };
+        for old in unique(&self.table) {
+            self.change(&format!("DROP INDEX {}", old.name), &[]);
+        }
+        if let Some(Job { schema: Schema { previous: Some(previous), .. }, factor, .. }) = job {
+            self.change(&format!("UPDATE t SET price = 1 + {factor} * price"), &[]);
+            for field in &self.full.fields[previous.fields.len()..] {
+                let reset = format!("UPDATE t SET {} = ?", field.name);
+                self.change(&reset, &[field.default_value().unwrap()]);
+            }
+        }
+        let (min, max) = next.fields[PRICE].ty.required().integers().unwrap().into_inner();
+        let outside = format!("SELECT id FROM t WHERE price NOT BETWEEN {min} AND {max}");
+        self.query(&outside, &[]).is_empty()
+            && unique(next).iter().all(|Index { name, fields, global, .. }| {
+                let columns =
+                    format!("{}{}", if *global { "" } else { "tag, " }, fields.join(", "));
+                self.change(&format!("CREATE UNIQUE INDEX {name} ON t ({columns})"), &[]).is_some()
+            })
+    }
+
+    /// Returns the keys of the rows that have a key in this part of the table.
+    fn rows_with(&self, part: &str) -> Vec<Vec<u8>> {
+        let keys = self.keys.keys().filter(|key| key.starts_with(&layout::prefix("t", part)));
+        keys.map(|key| layout::sibling("t", ROWS, key)).collect()
+    }
+
+    fn switch(&mut self, next: Descriptor) {
+        assert!(self.change_model(&next, None));
+        self.store(next);
+    }
+
+    fn enter(&mut self, state: TableState) {
+        self.store(self.table.entering(state));
     }
 
     fn store(&mut self, next: Descriptor) {
-        for old in self.table.maintained().filter(|it| it.index.kind == IndexKind::Unique) {
-            self.change(&format!("DROP INDEX {}{}", old.index.name, old.since), &[]);
-        }
-        for new in next.maintained().filter(|it| it.index.kind == IndexKind::Unique) {
-            let (Index { name, fields, global, .. }, since) = (&new.index, new.since);
-            let columns = format!("{}{}", if *global { "" } else { "tag, " }, fields.join(", "));
-            let oldest = if new.state == IndexState::Readable { 0 } else { since };
-            let create = format!(
-                "CREATE UNIQUE INDEX {name}{since} ON t ({columns}) WHERE epoch >= {oldest}"
-            );
-            self.change(&create, &[]).expect("a unique index has no duplicates");
-        }
         self.table = Descriptor::decode("t", &next.encode()).unwrap().into();
     }
 }

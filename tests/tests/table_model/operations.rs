@@ -1,12 +1,13 @@
 //! Runs each operation of a function on the table and on the model, and compares the results.
 
+use aspen_tables::descriptor::TableState;
 use aspen_tables::guest::Operation;
 use aspen_tables::schema::{Index, IndexKind, Schema};
 use aspen_tables::value::Value;
 use aspen_tables::{TableError, TableErrorKind};
 use rusqlite::types::Value as Sql;
 
-use crate::world::{World, migrated, to_sql};
+use crate::world::{World, to_sql};
 
 /// A selection, as the input of an operation and as a condition in SQL.
 struct Selection {
@@ -19,10 +20,15 @@ impl World {
     pub fn write(&mut self) {
         let schema = self.declaration();
         let mut row: Vec<_> = schema.fields.iter().map(|it| self.value_or_null(&it.name)).collect();
+        if self.is_paused() {
+            let error = self.execute(&schema, Operation::Upsert, &row).unwrap_err();
+            assert_eq!(error.kind(), TableErrorKind::Pending);
+            return self.reach("paused write", true);
+        }
         let operation = self.pick(&[Operation::Insert, Operation::Update, Operation::Upsert]);
-        let columns = format!("({}, epoch)", columns(&schema));
-        let values: String = (1..=row.len()).map(|at| format!("?{at}, ")).collect();
-        let values = format!("({values}{})", self.table.epoch);
+        let columns = format!("({})", columns(&schema));
+        let values: Vec<_> = (1..=row.len()).map(|at| format!("?{at}")).collect();
+        let values = format!("({})", values.join(", "));
         let insert = format!("INSERT INTO t {columns} VALUES {values}");
         let set = format!("SET {columns} = {values}");
         let statement = match operation {
@@ -46,12 +52,20 @@ impl World {
         if operation == Operation::Upsert {
             self.reach("duplicate in a write", error == Some(TableErrorKind::Duplicate));
         } else if operation == Operation::Update && error.is_none() {
-            self.reach("write during a backfill", self.table.backfill_epoch().is_some());
+            self.reach("write during a copy", self.job.is_some());
+            self.reach("write during a cleanup", self.table.has_stale_rows());
             self.reach("write without a newer field", row.len() < self.table.fields.len());
         }
     }
 
+    fn is_paused(&self) -> bool {
+        matches!(self.table.state, TableState::Draining | TableState::Switching)
+    }
+
     pub fn delete(&mut self) {
+        if self.is_paused() {
+            return;
+        }
         let (schema, key) = (self.declaration(), [self.value("tag"), self.value("id")]);
         let existed = self.change("DELETE FROM t WHERE tag = ? AND id = ?", &key) == Some(1);
         assert_eq!(self.execute(&schema, Operation::Delete, &key), Ok(existed.into()));
@@ -60,7 +74,7 @@ impl World {
     pub fn get(&mut self) {
         let (schema, key) = (self.declaration(), [self.value("tag"), self.value("id")]);
         let found = self.execute(&schema, Operation::Get, &key).unwrap();
-        let found = (found != Value::Null).then(|| self.row(&schema, unpack(found)));
+        let found = (found != Value::Null).then(|| self.row(unpack(found)));
         let query = format!("SELECT {} FROM t WHERE tag = ? AND id = ?", columns(&schema));
         assert_eq!(found, self.query(&query, &key).pop());
     }
@@ -77,7 +91,14 @@ impl World {
             }
             _ => (columns(&schema), self.pages(&schema, &input, reverse)),
         };
-        let unavailable = index.and_then(|index| self.table.readable(&index.name).err());
+        let unavailable = index.and_then(|index| self.table.index(&index.name).err());
+        if let [.., Value::List(lower), Value::List(upper)] = &input[..]
+            && self.query("SELECT ? > ?", &[lower[0].clone(), upper[0].clone()])
+                == [[Sql::Integer(1)]]
+        {
+            assert_eq!(found.unwrap_err().kind(), TableErrorKind::Invalid);
+            return self.reach("reversed range", true);
+        }
         if found.is_err() {
             assert_eq!(found.err(), unavailable);
             return self.reach("read of an unavailable index", true);
@@ -93,6 +114,40 @@ impl World {
         let order = order.collect::<Vec<_>>().join(", ");
         let query = format!("SELECT {columns} FROM t WHERE {condition} ORDER BY {order}");
         assert_eq!(found, Ok(self.query(&query, &parameters)), "{query} {input:?}");
+        if !index.is_some_and(Index::is_aggregate) && self.below(4) == 0 {
+            self.iterate(&schema, &input, reverse, |world| world.query(&query, &parameters));
+        }
+    }
+
+    /// Writes between the pages of an iterator. It must return the rows that were selected at the
+    /// start and still are, in their original order and with their current values.
+    fn iterate(
+        &mut self,
+        schema: &Schema,
+        input: &[Value],
+        reverse: bool,
+        selected: impl Fn(&World) -> Vec<Vec<Sql>>,
+    ) {
+        let mut original = selected(self).into_iter();
+        let mut after = Value::Null;
+        loop {
+            let limit = self.pick(&[1, 1, 2, 3]);
+            let input = [input, &[reverse.into(), limit.into(), after.clone(), 0.into()]].concat();
+            let [more, page] = unpack(self.execute(schema, Operation::Scan, &input).unwrap());
+            let now = selected(self);
+            let mut next = || original.find_map(|old| now.iter().find(|row| row[..2] == old[..2]));
+            for [cursor, is_old, row] in page.into_list().unwrap().into_iter().map(unpack) {
+                assert_eq!(Some(&self.row([is_old, row])), next(), "{input:?}");
+                after = cursor;
+            }
+            if more == false.into() {
+                self.scans = Default::default();
+                return assert_eq!(next(), None, "{input:?}");
+            }
+            self.delete();
+            (0..3).for_each(|_| self.write());
+            self.reach("write during an iteration", selected(self) != now);
+        }
     }
 
     fn selection(&mut self, index: Option<&Index>) -> Selection {
@@ -140,7 +195,7 @@ impl World {
             for [cursor, is_old, row] in page.into_iter().map(unpack) {
                 assert!(!cursors.contains(&cursor), "a scan repeats a row");
                 cursors.push(cursor);
-                rows.push(self.row(schema, [is_old, row]));
+                rows.push(self.row([is_old, row]));
             }
             if !more {
                 return Ok(rows);
@@ -149,10 +204,9 @@ impl World {
         }
     }
 
-    fn row(&mut self, schema: &Schema, [is_old, row]: [Value; 2]) -> Vec<Sql> {
-        let (is_old, row) = (is_old == true.into(), row.into_list().unwrap());
-        self.reach("read of an old row", is_old);
-        to_sql(&if is_old { migrated(schema, row) } else { row })
+    fn row(&mut self, [is_old, row]: [Value; 2]) -> Vec<Sql> {
+        assert_eq!(is_old, false.into());
+        to_sql(&row.into_list().unwrap())
     }
 }
 

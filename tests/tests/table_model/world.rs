@@ -8,6 +8,7 @@ use aspen_tables::TableError;
 use aspen_tables::descriptor::Descriptor;
 use aspen_tables::guest::{self, Operation};
 use aspen_tables::layout::Cell;
+use aspen_tables::scans::Scans;
 use aspen_tables::schema::Schema;
 use aspen_tables::store::{CallStore, Page, Store};
 use aspen_tables::value::Value;
@@ -40,6 +41,15 @@ pub const FIELDS_MIN: usize = 5;
 /// The position of the field that migrations change.
 pub const PRICE: usize = 2;
 
+/// A change that is copying rows.
+pub struct Job {
+    pub schema: Schema,
+    /// A migration multiplies each price by this factor, and adds 1.
+    pub factor: i128,
+    /// The rows that the first pass has yet to copy.
+    pub uncopied: Vec<Vec<u8>>,
+}
+
 pub struct World {
     pub choices: Choices,
     pub full: Schema,
@@ -48,6 +58,10 @@ pub struct World {
     pub table: Arc<Descriptor>,
     pub keys: BTreeMap<Vec<u8>, Vec<u8>>,
     pub reached: BTreeSet<&'static str>,
+    pub job: Option<Job>,
+    /// True if a migration of the current version has failed.
+    pub has_failed: bool,
+    pub scans: Scans,
     model: Connection,
 }
 
@@ -58,11 +72,22 @@ impl World {
         let first = Schema { fields, indexes, ..full.clone() };
         let model = Connection::open_in_memory().unwrap();
         let create = "CREATE TABLE t (tag, id, price, name, score, data, size DEFAULT 7,
-            flag DEFAULT 1, epoch, PRIMARY KEY (tag, id))";
+            flag DEFAULT 1, PRIMARY KEY (tag, id))";
         model.execute_batch(create).unwrap();
         let (table, (keys, reached)) = (Descriptor::new(&first, 1).into(), Default::default());
         let (choices, declarations) = (Choices::new(0), vec![first]);
-        Self { choices, full, declarations, table, keys, reached, model }
+        Self {
+            choices,
+            full,
+            declarations,
+            table,
+            keys,
+            reached,
+            job: None,
+            has_failed: false,
+            scans: Scans::default(),
+            model,
+        }
     }
 
     pub fn below(&mut self, limit: usize) -> usize {
@@ -109,7 +134,16 @@ impl World {
         input: &[Value],
     ) -> Result<Value, TableError> {
         self.table.admit(schema).unwrap();
-        let output = guest::execute(self, schema, operation, &Value::List(input.into()).encode())?;
+        let mut scans = std::mem::take(&mut self.scans);
+        let output = guest::execute(
+            self,
+            &mut scans,
+            schema,
+            operation,
+            &Value::List(input.into()).encode(),
+        );
+        self.scans = scans;
+        let output = output?;
         Ok(if output.is_empty() { Value::Null } else { Value::decode(&output).unwrap() })
     }
 
@@ -142,15 +176,6 @@ pub fn to_sql(values: &[Value]) -> Vec<Sql> {
         other => panic!("{other} is not a scalar"),
     };
     values.iter().cloned().map(convert).collect()
-}
-
-/// The migration function of every version.
-pub fn migrated(schema: &Schema, mut row: Vec<Value>) -> Vec<Value> {
-    if let Value::Integer(price) = &mut row[PRICE] {
-        *price = 1 - *price;
-    }
-    row.extend(schema.fields[row.len()..].iter().map(|field| field.default_value().unwrap()));
-    row
 }
 
 impl Store for World {

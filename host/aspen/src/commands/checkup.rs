@@ -12,6 +12,7 @@
 
 use std::collections::BTreeSet;
 
+use aspen_client::tables::Job;
 use aspen_client::{Client, Error, ErrorKind, Profiles, TimerFilter, TimerState, Timestamp};
 use aspen_core::access::{AccessList, Permission, Principal};
 use aspen_protocol::NodeMetrics;
@@ -20,6 +21,7 @@ use serde_json::json;
 use crate::commands::backup::secret_keys;
 use crate::commands::connect::responses;
 use crate::commands::doctor::Doctor;
+use crate::commands::schema_progress::job_text;
 use crate::commands::status::{observe, old_profiles};
 use crate::commands::timing;
 use crate::commands::values::now;
@@ -34,6 +36,9 @@ const NAMES_MAX: usize = 5;
 
 /// Maximum number of timers to read. A restore pauses all of them, so a sample is enough.
 const TIMERS_EXAMINED_MAX: usize = 1000;
+
+/// How long a job or a due timer may make no progress: five minutes, as in the alert rules.
+const STALLED_MS: u64 = 300_000;
 
 /// A backup older than this is reported as a problem.
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -67,6 +72,9 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         let (epoch, access) = client.admin().access().await?;
         advice.extend(principals(epoch, &access, now()));
         advice.extend(paused(client).await);
+        let jobs = client.tables().jobs().await?;
+        problems.extend(background_problems(&jobs, &metrics, now()));
+        advice.extend(jobs.iter().filter(|job| job.is_running()).map(job_text));
     }
     advice.extend(diagnosis.nodes.iter().copied().filter_map(timing::advice));
     advice.extend(zones::advice(&diagnosis));
@@ -92,25 +100,43 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     }
 }
 
-/// Returns messages that list paused and failed timers, and paused consumers.
+/// Reports the jobs and timers that fail or make no progress.
+fn background_problems(jobs: &[Job], metrics: &[&NodeMetrics], now: Timestamp) -> Vec<String> {
+    let mut problems = vec![];
+    for job in jobs.iter().filter(|it| it.is_running() && now.since(it.updated) > STALLED_MS) {
+        let cause = job.error.as_deref().unwrap_or("see `aspen table jobs`");
+        problems.push(format!("{job} has made no progress since {}: {cause}", time(job.updated)));
+    }
+    for job @ Job { id, .. } in Job::unresolved(jobs, now) {
+        problems.push(format!(
+            "{job} has failed: see `aspen table jobs {id}`, and deploy again or dismiss it with \
+             `aspen table cancel {id}`"
+        ));
+    }
+    let timers = || metrics.iter().map(|node| node.activity.timers);
+    if timers().any(|it| it.failed > 0) {
+        problems.push("some timers have failed: see `aspen function timer list --failed`".into());
+    }
+    if let Some(ms) = timers().map(|it| it.overdue_ms).max().filter(|ms| *ms > STALLED_MS) {
+        problems.push(format!(
+            "timers are up to {} s overdue: they are paused, or exceed a budget or the shard's \
+             capacity; see `aspen function timer list`",
+            ms / 1000
+        ));
+    }
+    problems
+}
+
+/// Returns messages that list paused timers and consumers.
 async fn paused(client: &Client) -> Vec<String> {
-    let timers = async |failed| {
-        client.timers().list(TimerFilter { component: None, failed }, TIMERS_EXAMINED_MAX).await
-    };
-    let paused = timers(false).await.map(|all| {
-        let paused = all.iter().filter(|timer| timer.state == TimerState::Paused);
-        paused.map(|timer| timer.name().to_string()).collect::<Vec<String>>()
-    });
-    // An error is reported with the paused timers.
-    let has_failed = timers(true).await.is_ok_and(|failed| !failed.is_empty());
-    let failed = "some timers have failed: see `aspen function timer list --failed`";
+    let paused =
+        client.timers().list(TimerFilter::default(), TIMERS_EXAMINED_MAX).await.map(|all| {
+            let paused = all.iter().filter(|timer| timer.state == TimerState::Paused);
+            paused.map(|timer| timer.name().to_string()).collect::<Vec<String>>()
+        });
     let consumers = client.admin().paused_consumers().await;
     let consumers = consumers.map(|all| all.into_iter().map(|it| it.name).collect::<Vec<String>>());
-    paused_line("timers", paused)
-        .into_iter()
-        .chain(has_failed.then(|| failed.into()))
-        .chain(paused_line("consumers", consumers))
-        .collect()
+    paused_line("timers", paused).into_iter().chain(paused_line("consumers", consumers)).collect()
 }
 
 fn paused_line(kind: &str, found: Result<Vec<String>, Error>) -> Option<String> {

@@ -7,7 +7,7 @@ use aspen_functions::check;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
-use crate::commands::compatibility::{Compatibility, interface};
+use crate::commands::compatibility::{Compatibility, TimerConsent, interface};
 use crate::commands::names;
 use crate::commands::schema_progress::{REPEAT, SchemaProgress, declared, print_plan, schema_text};
 use crate::commands::sign::SignatureOption;
@@ -23,7 +23,8 @@ pub struct Upload {
     /// The alias by which clients call the component.
     #[arg(long)]
     pub name: String,
-    /// Print the schema changes that the upload would make, without changing anything.
+    /// Print the schema changes that the upload would make, and any objections, without changing
+    /// anything.
     #[arg(long)]
     pub plan: bool,
     #[command(flatten)]
@@ -77,6 +78,8 @@ pub struct Rollback {
     /// Roll back to this component in the history: sha256: followed by a hash or hash prefix.
     #[arg(long)]
     pub to: Option<String>,
+    #[command(flatten)]
+    pub timers: TimerConsent,
     /// Print as JSON.
     #[arg(long)]
     pub json: bool,
@@ -111,6 +114,8 @@ pub struct Canary {
 pub struct Remove {
     /// The alias to remove, with its history.
     pub name: String,
+    #[command(flatten)]
+    pub timers: TimerConsent,
     /// Print as JSON.
     #[arg(long)]
     pub json: bool,
@@ -135,12 +140,12 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
         check(&bytes).map_err(|error| Failure::usage(format!("{}: {error}", file.display())))?;
     warn(&bytes, &manifest);
     compatibility.check(client, name, &manifest, Some(&bytes)).await?;
+    let functions = client.functions().allowing(compatibility.allow());
     if *plan {
-        return print_plan(client, &manifest, *json).await;
+        return print_plan(functions, name, &manifest, *json).await;
     }
     signature.send(client, name, manifest.component).await?;
     let progress = SchemaProgress::new(*json);
-    let functions = client.functions();
     let sent = |UploadProgress { sent, total, .. }| {
         progress.show(format!("{} of {} uploaded", size(sent), size(total)));
     };
@@ -148,6 +153,13 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     let hash = progress
         .run(REPEAT, async |show| functions.observed(show).upload_with(name, bytes, sent).await)
         .await?;
+    // Only an administrator sees the deployer.
+    if functions.history(name).await.is_ok_and(|alias| alias.current().deployer.is_some()) {
+        eprintln!(
+            "aspen: note: {name} keeps the key scope of the tenant that deployed it, unless `aspen \
+             auth scope` sets another"
+        );
+    }
     let text = format!("{name} is now {} ({size} bytes)", sha256(hash));
     progress.emit(&text, json!({ "name": name, "component": hash.to_string(), "bytes": size }))
 }
@@ -222,7 +234,7 @@ pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
     let source = names::component(client, component).await?;
     let progress = SchemaProgress::new(*json);
     let deployed = progress.run(REPEAT, async |show| {
-        let functions = client.functions().observed(show);
+        let functions = client.functions().allowing(compatibility.allow()).observed(show);
         match source.name() {
             Some(source) => functions.promote(name, source.as_str(), hash, None).await,
             None => functions.set_alias(name, hash).await,
@@ -235,7 +247,7 @@ pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
 
 /// Points an alias to an earlier component in its history.
 pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure> {
-    let Rollback { name, to, json } = options;
+    let Rollback { name, to, timers, json } = options;
     let alias = names::history(client, name).await?;
     let history = &alias.history;
     let now = alias.current().component;
@@ -257,7 +269,7 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
     // Repeating a rollback without --to could undo it.
     let remedy = format!("resume with `aspen function rollback {name} --to {}`", short(component));
     let progress = SchemaProgress::new(*json);
-    let functions = client.functions();
+    let functions = client.functions().allowing(timers.allow());
     progress
         .run(&remedy, async |show| functions.observed(show).set_alias(name, component).await)
         .await?;
@@ -281,7 +293,7 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
         compatibility.check(client, name, &manifest, None).await?;
         signature.send(client, name, manifest.component).await?;
         let deployed = progress.run(REPEAT, async |show| {
-            let functions = client.functions().observed(show);
+            let functions = client.functions().allowing(compatibility.allow()).observed(show);
             match source.name() {
                 Some(source) => functions.promote(name, source.as_str(), to, Some(percent)).await,
                 None => functions.canary(name, Some((to, percent))).await,
@@ -289,7 +301,7 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
         });
         deployed.await?;
     } else if *off {
-        client.functions().canary(name, None).await?;
+        client.functions().allowing(compatibility.allow()).canary(name, None).await?;
     }
     let alias = names::history(client, name).await?;
     let now = alias.current().component;
@@ -308,8 +320,8 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
 
 /// Removes an alias.
 pub async fn remove(client: &Client, options: &Remove) -> Result<(), Failure> {
-    let Remove { name, json } = options;
-    if !client.functions().remove_alias(name).await? {
+    let Remove { name, timers, json } = options;
+    if !client.functions().allowing(timers.allow()).remove_alias(name).await? {
         let unknown = Failure::not_found(format!("alias {name} does not exist"));
         return Err(names::with_suggestion(client, name, unknown).await);
     }

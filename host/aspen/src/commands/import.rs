@@ -4,6 +4,8 @@
 //! written. Each batch is one transaction per shard, which is accepted or rejected as a whole. Out
 //! of scope: atomic import into a live cluster; `--data` creates a new cluster atomically.
 
+mod filter;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,6 +15,7 @@ use std::time::Duration;
 
 use aspen_client::{
     Client, Error, ErrorKind, Expectation, Key, Read as Expected, Transact, Value, WriteOp,
+    is_consumer_key,
 };
 use aspen_core::limits::{
     REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT, TXN_BYTES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
@@ -22,7 +25,9 @@ use clap::Args;
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 
-use crate::commands::keys::{Force, INCOMPLETE_EXPORT};
+use self::filter::Filter;
+use crate::commands::export::INCOMPLETE_EXPORT;
+use crate::commands::keys::Force;
 use crate::commands::serving::keep_files_private;
 use crate::failure::Failure;
 use crate::print::{emit, progress_bar};
@@ -67,6 +72,15 @@ pub struct Import {
     pub json: bool,
 }
 
+/// The ways in which the import differs from the source of its input.
+#[derive(Default)]
+struct Notes {
+    /// The number of keys that had a lease.
+    leased: Cell<u64>,
+    /// True if the last line is the token of an unfinished scan.
+    is_truncated: Cell<bool>,
+}
+
 /// A key and value, `None` for a skipped line, or a parse error.
 type ParsedLine = Result<Option<(Key, Value)>, String>;
 
@@ -79,16 +93,16 @@ const BATCH_BYTES: usize = (TXN_BYTES_MAX - VALUE_BYTES_MAX) / 4;
 
 /// Writes every line. A malformed line stops the import and is reported.
 pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
-    let leased = Cell::new(0);
-    let done = import(client, entries(&options.file, &leased)?, options).await?;
-    report(options, done, leased.get())
+    let notes = Notes::default();
+    let done = import(client, entries(&options.file, &notes)?, options).await?;
+    report(options, done, &notes)
 }
 
 /// Creates a new cluster from the input.
 pub async fn bootstrap(data: &Path, options: &Import) -> Result<(), Failure> {
     keep_files_private();
-    let leased = Cell::new(0);
-    let entries = entries(&options.file, &leased)?;
+    let notes = Notes::default();
+    let entries = entries(&options.file, &notes)?;
     let fill = async |node: &ShardedRaftNode| {
         let client = node.client().await?;
         tokio_real::select! {
@@ -97,7 +111,7 @@ pub async fn bootstrap(data: &Path, options: &Import) -> Result<(), Failure> {
         }
     };
     let filled = init_filled(data, options.shards, REPLICATION_FACTOR_DEFAULT, fill).await;
-    report(options, filled?, leased.get())?;
+    report(options, filled?, &notes)?;
     eprintln!("start the cluster: aspen node --data {}", data.display());
     Ok(())
 }
@@ -113,7 +127,14 @@ pub async fn wait_for_disk_failure(node: &ShardedRaftNode) -> Failure {
     }
 }
 
-fn report(options: &Import, (written, existed): (u64, u64), leased: u64) -> Result<(), Failure> {
+fn report(options: &Import, (written, existed): (u64, u64), notes: &Notes) -> Result<(), Failure> {
+    if notes.is_truncated.get() {
+        eprintln!(
+            "aspen: warning: the input is a scan that stopped at its limit, so keys are missing; \
+             use `aspen data export`"
+        );
+    }
+    let leased = notes.leased.get();
     if leased > 0 {
         eprintln!(
             "aspen: warning: {leased} keys had a lease or TTL and will now never expire; use \
@@ -136,17 +157,23 @@ async fn import(
 ) -> Result<(u64, u64), Failure> {
     let client = &options.force.client(client);
     let bar = progress_bar("{spinner} {human_pos} keys, {per_sec}");
+    let mut filter = Filter::default();
     let mut written = 0;
     let mut continues = Ok(true);
     while let Ok(true) = continues {
         let mut shards: BTreeMap<_, BTreeMap<Key, Value>> = BTreeMap::new();
-        let read = read_batch(&mut entries, |key, value| {
+        let mut batch = vec![];
+        let read = read_batch(&mut entries, |key, value| batch.push((key, value)));
+        for (key, value) in batch {
+            if !filter.admit(client, (&key, &value), options.force.is_set).await? {
+                continue;
+            }
             bar.inc(1);
             let of_shard = shards.entry(client.router().shard(key.as_bytes())).or_default();
             if !options.if_absent || !of_shard.contains_key(&key) {
                 of_shard.insert(key, value);
             }
-        });
+        }
         continues = read.map_err(|reason| Failure::at(&options.file, reason));
         for done in
             join_all(shards.into_values().map(|keys| write(client, keys, options.if_absent))).await
@@ -162,9 +189,9 @@ async fn import(
     continues.inspect_err(|_| {
         eprintln!("aspen: {written} keys were written before the import failed")
     })?;
-    if options.force.is_set {
-        // The export may come from a cluster with fewer shards.
-        client.tables().distribute_schemas().await?;
+    let problems = filter.finish(client).await?;
+    if !problems.is_empty() {
+        return Err(Failure::other(format!("{written} keys written, but {}", problems.join("\n"))));
     }
     Ok((written, if options.if_absent { lines - written } else { 0 }))
 }
@@ -188,14 +215,14 @@ fn read_batch(
 
 fn entries<'a>(
     file: &Path,
-    leased: &'a Cell<u64>,
+    notes: &'a Notes,
 ) -> Result<Box<dyn Iterator<Item = ParsedLine> + 'a>, Failure> {
     let read = open(file)?;
     Ok(match file.extension() {
-        Some(ending) if ending.eq_ignore_ascii_case("csv") => Box::new(table(read)?),
+        Some(ending) if ending.eq_ignore_ascii_case("csv") => Box::new(table(read, notes)?),
         _ => Box::new((1u64..).zip(read.lines()).map(move |(number, line)| {
             let entry =
-                line.map_err(|error| error.to_string()).and_then(|line| parse(&line, leased));
+                line.map_err(|error| error.to_string()).and_then(|line| parse(&line, notes));
             entry.map_err(|reason| format!("line {number}: {reason}"))
         })),
     })
@@ -212,7 +239,7 @@ pub fn open(file: &Path) -> Result<BufReader<Box<dyn Read + Send>>, Failure> {
 }
 
 /// Reads a CSV table with the columns `key` and `value`.
-fn table(read: impl Read) -> Result<impl Iterator<Item = ParsedLine>, Failure> {
+fn table(read: impl Read, notes: &Notes) -> Result<impl Iterator<Item = ParsedLine>, Failure> {
     let mut table = csv::Reader::from_reader(read);
 
     let columns = table.headers().map_err(Failure::other)?.clone();
@@ -222,22 +249,25 @@ fn table(read: impl Read) -> Result<impl Iterator<Item = ParsedLine>, Failure> {
     };
     let key = column("key")?;
     let value = column("value")?;
+    let lease = column("lease").ok();
     Ok(table.into_records().map(move |row| {
         let row = row.map_err(|error| error.to_string())?;
         let cell = |at: usize| row.get(at).unwrap_or_default().as_bytes().to_vec();
         let line = row.position().map_or(0, csv::Position::line);
-        entry(cell(key), cell(value)).map_err(|reason| format!("line {line}: {reason}"))
+        let is_leased = lease.is_some_and(|at| !cell(at).is_empty());
+        entry(cell(key), cell(value), is_leased, notes)
+            .map_err(|reason| format!("line {line}: {reason}"))
     }))
 }
 
-fn entry(key: Vec<u8>, value: Vec<u8>) -> ParsedLine {
+fn entry(key: Vec<u8>, value: Vec<u8>, is_leased: bool, notes: &Notes) -> ParsedLine {
+    notes.leased.update(|count| count + u64::from(is_leased && !is_consumer_key(&key)));
     let key = Key::new(key).map_err(|error| error.to_string())?;
     Ok(Some((key, Value::new(value).map_err(|error| error.to_string())?)))
 }
 
-/// Parses a line. Returns `None` for an empty line or the token that ends a scan. Increments
-/// `leased` if the line has a lease.
-fn parse(line: &str, leased: &Cell<u64>) -> ParsedLine {
+/// Parses a line. Returns `None` for an empty line or the token that ends a scan.
+fn parse(line: &str, notes: &Notes) -> ParsedLine {
     if line.trim().is_empty() {
         return Ok(None);
     }
@@ -245,17 +275,16 @@ fn parse(line: &str, leased: &Cell<u64>) -> ParsedLine {
         return Err("the export is incomplete".into());
     }
     let line: Json = serde_json::from_str(line).map_err(|error| error.to_string())?;
-    if line.get("next").is_some() && line.get("key").is_none() {
+    notes.is_truncated.set(line.get("next").is_some() && line.get("key").is_none());
+    if notes.is_truncated.get() {
         return Ok(None);
     }
-    if line.get("lease").is_some_and(|lease| !lease.is_null() && *lease != 0) {
-        leased.set(leased.get() + 1);
-    }
+    let is_leased = line.get("lease").is_some_and(|lease| !lease.is_null() && *lease != 0);
     let member = |name: &str| {
         let bytes = line.get(name).and_then(bytes);
         bytes.ok_or_else(|| format!("`{name}` must be a string or {{\"hex\": ...}}"))
     };
-    entry(member("key")?, member("value")?)
+    entry(member("key")?, member("value")?, is_leased, notes)
 }
 
 fn bytes(json: &Json) -> Option<Vec<u8>> {

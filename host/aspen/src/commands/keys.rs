@@ -273,9 +273,6 @@ pub async fn delete(client: &Client, options: &Delete) -> Result<(), Failure> {
     report_written(*json, "deleted ", key, &written)
 }
 
-/// The line printed at the end of a failed export.
-pub const INCOMPLETE_EXPORT: &str = "incomplete export";
-
 /// Parses the maximum staleness of a read: a duration, or `any`.
 fn max_age(text: &str) -> Result<Duration, String> {
     if text == "any" { Ok(Duration::MAX) } else { duration(text) }
@@ -330,6 +327,15 @@ impl Drop for InterruptionNotice<'_> {
 
 /// Streams entries until the limit is reached, the range ends or the output is closed.
 pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
+    scan_checked(client, options, |_| Ok(())).await
+}
+
+/// Like [`scan`], but stops at an entry that `check` rejects.
+pub async fn scan_checked(
+    client: &Client,
+    options: &Scan,
+    check: fn(&Item) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let Scan { limit, reverse, keys_only, consistent: snapshot, at, .. } = *options;
     let at = at.or(snapshot.then_some(ReadAt::Snapshot)).or(options.stale.map(ReadAt::Stale));
     let scan = ScanOptions::default().reverse(reverse).keys_only(keys_only);
@@ -341,7 +347,7 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
     // Print the header with the first rows, so that an earlier error produces no output.
     let mut names = options.csv.then(|| table_line(&COLUMNS.map(String::from)));
     while let Some(items) = scan.next_page().await? {
-        let lines = items.iter().map(|item| line(options, item));
+        let lines = items.iter().map(|item| check(item).and_then(|()| line(options, item)));
         let lines = lines.collect::<Result<Vec<_>, _>>()?.concat();
         if !try_print(&[names.take().unwrap_or_default(), lines].concat())? {
             scan.close().await;
@@ -361,32 +367,16 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
     }
 }
 
-/// Prints a consistent snapshot of a range.
-pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
-    let prefix = options.prefix.clone();
-    let at = options.at;
-    let csv = options.csv;
-    let (limit, reverse, keys_only, stale, token) = Default::default();
-    if prefix.start.ends_with(b"*") {
-        eprintln!("aspen: warning: * is not a wildcard here; specify only the key prefix");
-    }
-    let consistent = at.is_none();
-    let json = !csv;
-    let options =
-        Scan { prefix, limit, reverse, keys_only, stale, consistent, at, token, json, csv };
-    let exported = interruptible(scan(client, &options), "interrupted").await.flatten();
-    if exported.is_err() {
-        // This marker is neither JSON nor a two-column row, so `aspen data import` fails on an
-        // incomplete export.
-        let _ = crate::print::print_line(INCOMPLETE_EXPORT);
-    }
-    exported
-}
-
 fn line(options: &Scan, Item { key, record }: &Item) -> Result<Vec<u8>, Failure> {
     let line = match (options.json, options.keys_only) {
         _ if options.csv => return table_row(key, record),
-        (true, _) => record_json(key, record).to_string(),
+        (true, false) => record_json(key, record).to_string(),
+        (true, true) => {
+            // An import would take an empty value literally.
+            let mut json = record_json(key, record);
+            json["value"].take();
+            json.to_string()
+        }
         (false, true) => key.to_string(),
         (false, false) => format!("{key}\t{}", value_text(key, &record.value)),
     };

@@ -155,7 +155,6 @@ impl Project {
         let uploaded = SchemaProgress::new(false)
             .run(REPEAT, async |show| functions.observed(show).upload(alias, bytes).await)
             .await;
-        // A migration can fail after the component has become active.
         let running = if uploaded.is_ok() { Some(hash) } else { self.running(client).await };
         if running == Some(hash) {
             for (file, language) in &self.clients {
@@ -166,6 +165,13 @@ impl Project {
         }
         if let Err(failure) = uploaded {
             eprintln!("aspen: {}", failure.message);
+            if failure.message.contains("--allow-") {
+                eprintln!(
+                    "aspen: to confirm, add the option to `aspen --connect {} upload {} --name {alias}`",
+                    self.cluster.display(),
+                    file.display()
+                );
+            }
             return self.report("upload failed", running);
         }
         self.report(&format!("uploaded in {:.1} s", start.elapsed().as_secs_f64()), running)

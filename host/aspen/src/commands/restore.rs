@@ -107,14 +107,21 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     // cluster cannot detect.
     let paused = *paused || !policy.roles.is_empty();
     let fill = async |node: &ShardedRaftNode| {
-        tokio_real::select! {
+        let hash = tokio_real::select! {
             biased;
-            failure = wait_for_disk_failure(node) => Err(failure),
-            hash = restore_point.restore(node, paused, |size| bar.add(size)) => Ok(hash?),
-        }
+            failure = wait_for_disk_failure(node) => return Err(failure),
+            hash = restore_point.restore(node, paused, |size| bar.add(size)) => hash?,
+        };
+        Ok((hash, node.client().await?.tables().jobs().await?))
     };
-    let hash = init_filled(data, shards.unwrap_or(before), *replicas, fill).await?;
+    let (hash, jobs) = init_filled(data, shards.unwrap_or(before), *replicas, fill).await?;
     bar.end("restored", *json, bar.done(), Some(hash), &[(time, time)], &differences)?;
+    for job in jobs.iter().filter(|job| job.is_running()) {
+        eprintln!(
+            "{job} continues when the cluster starts; to avoid it, restore to a time before {}",
+            crate::print::exact_time(job.started)
+        );
+    }
     if shards.is_some_and(|shards| shards != before) {
         eprintln!(
             "the backup has {before} shards; resharding changed the revisions, lease IDs and \

@@ -3,8 +3,10 @@
 //! Guarantees that the plan is printed before anything changes, except in JSON output, and that an
 //! interrupted command says how to resume.
 
-use aspen_client::tables::{SchemaChange, SchemaEvent, SchemaObserver};
-use aspen_client::{Client, Error, Manifest};
+use std::time::{Duration, Instant};
+
+use aspen_client::tables::{Job, JobPhase, SchemaChange, SchemaEvent, SchemaObserver};
+use aspen_client::{Error, Functions, Manifest};
 use aspen_core::sync::Mutex;
 use aspen_tables::schema::Schema;
 use indicatif::ProgressBar;
@@ -17,16 +19,26 @@ use crate::print::{emit, print_json, print_line, progress_bar};
 /// The remedy for a command that can safely be repeated.
 pub const REPEAT: &str = "run the same command to resume";
 
+/// The interval between progress lines when there is no terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The output of a command that may change schemas.
 pub struct SchemaProgress {
     as_json: bool,
     bar: ProgressBar,
     plan: Mutex<Vec<Json>>,
+    /// The job that the command follows, and when its progress was last logged.
+    job: Mutex<Option<(u64, Instant)>>,
 }
 
 impl SchemaProgress {
     pub fn new(as_json: bool) -> Self {
-        Self { as_json, bar: progress_bar("{spinner} {msg}"), plan: Mutex::default() }
+        Self {
+            as_json,
+            bar: progress_bar("{spinner} {msg}"),
+            plan: Mutex::default(),
+            job: Mutex::default(),
+        }
     }
 
     /// Runs `work` and shows its events. After Ctrl-C, fails with `remedy`.
@@ -39,6 +51,12 @@ impl SchemaProgress {
         let done =
             interruptible(Box::pin(work(&observer)), &format!("interrupted; {remedy}")).await;
         self.bar.finish_and_clear();
+        if let (Err(_), Some((id, _))) = (&done, *self.job.lock()) {
+            eprintln!(
+                "aspen: job {id} continues in the cluster; follow it with `aspen table jobs {id}`, \
+                 or stop it with `aspen table cancel {id}`"
+            );
+        }
         Ok(done??)
     }
 
@@ -58,18 +76,24 @@ impl SchemaProgress {
 
     fn observe(&self, event: SchemaEvent<'_>) {
         match event {
-            SchemaEvent::Planned { table, change } if self.as_json => {
-                self.plan.lock().push(step_json(table, change))
-            }
             SchemaEvent::Planned { table, change } => {
-                // Printing the result reports a failure of the output.
-                let _ = self.bar.suspend(|| print_line(&step_text(table, change)));
+                self.plan.lock().push(step_json(table, change));
+                if !self.as_json {
+                    // Printing the result reports a failure of the output.
+                    let _ = self.bar.suspend(|| print_line(&step_text(table, change)));
+                }
             }
-            SchemaEvent::Rewritten { table, rows } => {
-                self.show(format!("table {table}: {rows} rows processed"));
-            }
-            SchemaEvent::Deleted { table, keys } => {
-                self.show(format!("table {table}: {keys} keys deleted"));
+            SchemaEvent::Job(job) => {
+                let line = job_text(job);
+                let mut seen = self.job.lock();
+                let (id, logged) = seen.get_or_insert((job.id, Instant::now()));
+                *id = job.id;
+                // Without a terminal, as in a deployment pipeline, the progress line is hidden.
+                if self.bar.is_hidden() && logged.elapsed() > LOG_INTERVAL {
+                    *logged = Instant::now();
+                    eprintln!("{line}");
+                }
+                self.show(line);
             }
             SchemaEvent::Checked { table, keys } => {
                 self.show(format!("table {table}: {keys} keys checked"));
@@ -85,20 +109,34 @@ pub fn declared(manifest: &Manifest) -> Result<Vec<Schema>, Failure> {
 }
 
 /// Prints the schema changes that deploying a component would make.
-pub async fn print_plan(client: &Client, manifest: &Manifest, json: bool) -> Result<(), Failure> {
-    let mut plan = vec![];
-    for schema in declared(manifest)? {
-        let changes = client.tables().plan(&schema).await?;
-        plan.extend(changes.into_iter().map(|change| (schema.name.clone(), change)));
+pub async fn print_plan(
+    functions: Functions<'_>,
+    alias: &str,
+    manifest: &Manifest,
+    json: bool,
+) -> Result<(), Failure> {
+    let progress = SchemaProgress::new(json);
+    let checked = progress
+        .run(REPEAT, async |show| functions.observed(show).plan(alias, manifest).await)
+        .await;
+    let plan = progress.plan.into_inner();
+    if json && (checked.is_ok() || !plan.is_empty()) {
+        print_json(&json!({ "plan": plan }))?;
+    } else if checked.is_ok() && plan.is_empty() {
+        print_line("no schema changes")?;
     }
-    if json {
-        let plan: Json = plan.iter().map(|(table, change)| step_json(table, change)).collect();
-        return print_json(&json!({ "plan": plan }));
-    }
-    if plan.is_empty() {
-        return print_line("no schema changes");
-    }
-    plan.iter().try_for_each(|(table, change)| print_line(&step_text(table, change)))
+    checked
+}
+
+/// Describes a job and its progress.
+pub fn job_text(job: &Job) -> String {
+    let progress = match job.phase {
+        JobPhase::Copying | JobPhase::Draining => format!(", {} rows copied", job.rows),
+        JobPhase::Cleaning => format!(", {} keys deleted", job.deleted),
+        _ => String::new(),
+    };
+    let error = job.error.as_ref().map(|error| format!("; retrying: {error}")).unwrap_or_default();
+    format!("{job}: {}{progress}{error}", job.state())
 }
 
 /// Formats a table's declaration.

@@ -5,12 +5,10 @@
 mod format;
 mod read;
 mod import;
+mod jobs;
 
-use aspen_client::tables::{
-    CheckReport, Descriptor, IndexState, Problem, ProblemKind, Schema, TableState,
-};
+use aspen_client::tables::{CheckReport, Descriptor, Problem, ProblemKind, Schema, TableState};
 use aspen_client::{Client, ReadAt};
-use aspen_core::ids::Name;
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 
@@ -43,8 +41,10 @@ pub enum TableCommand {
         #[arg(long)]
         repair: bool,
     },
-    /// Finish an interrupted index build, migration or drop.
-    Resume(Target),
+    /// List the running and recent schema changes, or follow one.
+    Jobs(jobs::Jobs),
+    /// Undo a schema change that has not switched yet, or dismiss one that has failed.
+    Cancel(jobs::Cancel),
     /// Delete a table with all of its rows and indexes.
     Drop {
         #[command(flatten)]
@@ -80,7 +80,8 @@ impl TableCommand {
     pub fn writes(&self) -> bool {
         match self {
             Self::List { .. } | Self::Describe(_) | Self::Scan(_) | Self::Export(_) => false,
-            Self::Import(_) | Self::Resume(_) | Self::Drop { .. } | Self::DropIndex { .. } => true,
+            Self::Jobs(_) => false,
+            Self::Import(_) | Self::Cancel(_) | Self::Drop { .. } | Self::DropIndex { .. } => true,
             Self::Check { repair, .. } => *repair,
         }
     }
@@ -96,15 +97,18 @@ pub async fn run(client: &Client, command: &TableCommand) -> Result<(), Failure>
         TableCommand::Import(options) => import::run(client, options).await,
         TableCommand::Export(options) => read::export(client, options).await,
         TableCommand::Check { target, repair } => check(client, target, *repair).await,
-        TableCommand::Resume(Target { table, json }) => {
-            let progress = SchemaProgress::new(*json);
-            progress.run(REPEAT, async |show| tables.observed(show).resume(table).await).await?;
-            let text = format!("all schema changes of {table} are complete");
-            progress.emit(&text, json!({ "table": table }))
+        TableCommand::Jobs(options) => jobs::list(client, options).await,
+        TableCommand::Cancel(options) => jobs::cancel(client, options).await,
+        TableCommand::Drop { target: Target { table, .. }, yes: false } => {
+            let users = tables.declarations().await?.into_iter().filter(|it| it.1.name == *table);
+            let mut users: Vec<_> = users.map(|(alias, _)| alias.to_string()).collect();
+            users.dedup();
+            let used = if users.is_empty() { "" } else { ", which are used by " };
+            Err(Failure::usage(format!(
+                "dropping {table} deletes all of its rows{used}{}; pass --yes to confirm",
+                users.join(", ")
+            )))
         }
-        TableCommand::Drop { target: Target { table, .. }, yes: false } => Err(Failure::usage(
-            format!("dropping {table} deletes all of its rows; pass --yes to confirm"),
-        )),
         TableCommand::Drop { target: Target { table, json }, yes: true } => {
             let progress = SchemaProgress::new(*json);
             progress
@@ -140,17 +144,16 @@ async fn check_undeclared(client: &Client, table: &str, index: &str) -> Result<(
 
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let tables = client.tables().list().await?;
-    let declared = client.tables().declarations().await?;
     if as_json {
         return tables.iter().try_for_each(|table| {
             let mut object = json!(table);
-            object["unfinished"] = json!(unfinished(table, &declared));
+            object["unfinished"] = json!(unfinished(table));
             print_json(&object)
         });
     }
     let mut listing = Table::new("table, >version, primary key, >indexes, state");
     for table in &tables {
-        let state = unfinished(table, &declared).unwrap_or_else(|| "ready".into());
+        let state = unfinished(table).unwrap_or_else(|| "ready".into());
         let Descriptor { name, version, key, indexes, .. } = table;
         listing.row(&[name, version, &key.join(", "), &indexes.len(), &state]);
     }
@@ -162,25 +165,27 @@ async fn describe(client: &Client, Target { table, json }: &Target) -> Result<()
     let Descriptor { name, version, fields, key, indexes, .. } = descriptor.clone();
     let indexes = indexes.into_iter().map(|it| it.index).collect();
     let mut text = schema_text(&Schema { name, version, fields, key, indexes, previous: None });
-    if let Some(changes) = unfinished(&descriptor, &client.tables().declarations().await?) {
-        text += &format!("\n{changes}; if this was interrupted, run `aspen table resume {table}`");
+    if let Some(changes) = unfinished(&descriptor) {
+        text += &format!("\n{changes}; see `aspen table jobs`");
     }
     emit(*json, &text, &json!(descriptor))
 }
 
 /// Describes the schema changes in progress, if there are any.
-fn unfinished(table: &Descriptor, declared: &[(Name, Schema)]) -> Option<String> {
-    let indexes = table.indexes.iter().filter_map(|it| match it.state {
-        IndexState::Readable => None,
-        IndexState::Building => Some(format!("building {}", it.index.name)),
-        IndexState::Retiring | IndexState::Deleting => Some(format!("dropping {}", it.index.name)),
-    });
-    let migration = table.migration.as_ref().map(|_| "migrating rows".into());
-    let dropping = (table.state == TableState::Dropping).then(|| "dropping the table".into());
-    let ahead = declared.iter().find(|(_, it)| it.name == table.name && it.version > table.version);
-    let unstarted = ahead.map(|(alias, _)| format!("waiting for the upload of {alias} to migrate"));
-    let changes = indexes.chain(migration).chain(dropping).chain(unstarted);
-    changes.reduce(|all, next| format!("{all}, {next}"))
+fn unfinished(table: &Descriptor) -> Option<String> {
+    Some(match (&table.target, table.state) {
+        (Some(target), _) if target.version != table.version => {
+            format!("migrating to version {}", target.version)
+        }
+        (Some(target), _) => {
+            let names: Vec<_> = target.new_indexes().map(|it| &*it.index.name).collect();
+            format!("building {}", names.join(", "))
+        }
+        (None, TableState::Switching) => "switching".into(),
+        (None, TableState::Cleaning) => "cleaning up".into(),
+        (None, TableState::Dropping) => "dropping the table".into(),
+        (None, _) => return None,
+    })
 }
 
 async fn check(client: &Client, target: &Target, repair: bool) -> Result<(), Failure> {
@@ -201,7 +206,7 @@ async fn check(client: &Client, target: &Target, repair: bool) -> Result<(), Fai
             found => format!("{found} problems, {} repaired", found - remaining.len()),
         };
         print_line(&format!("{rows} rows, {entries} index entries, {found}"))?;
-        if let Some(changes) = unfinished(&tables.describe(table).await?, &[]) {
+        if let Some(changes) = unfinished(&tables.describe(table).await?) {
             eprintln!("aspen: a schema change is unfinished: {changes}");
         }
     }

@@ -65,7 +65,7 @@ pub struct Set {
 pub struct List {
     /// List only this alias's timers. Required without the admin or backup permission.
     pub component: Option<String>,
-    /// List only failed timers.
+    /// List only the timers whose last run failed, including those that will run again.
     #[arg(long)]
     pub failed: bool,
     /// Maximum number of timers to list; 0 lists all.
@@ -197,6 +197,8 @@ async fn change(
     };
     let Some(name) = name else {
         let failed = client.timers().scan(TimerFilter { component: Some(component), failed: true });
+        // A timer that repeats or is being retried is still pending.
+        let failed = failed.try_filter(|it| std::future::ready(it.state == TimerState::Failed));
         let each = async |timer: Timer| one(timer.name()).await.map(drop);
         return failed.err_into().try_for_each_concurrent(CONCURRENT_CHANGES, &each).await;
     };
@@ -212,6 +214,9 @@ fn row(timer: &Timer) -> String {
     let name = &call.key;
     let every = every_ms.map_or("once".into(), |every_ms| format!("every {}", print_ms(every_ms)));
     let next = match state {
+        TimerState::Pending if timer.retrying_since.is_some() => {
+            format!("retry {}", print_time(*due))
+        }
         TimerState::Pending => format!("next {}", print_time(*due)),
         TimerState::Failed => "failed".into(),
         TimerState::Paused => "next after `aspen cluster unpause`".into(),

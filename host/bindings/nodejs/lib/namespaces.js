@@ -26,18 +26,22 @@ export class Functions {
   }
 
   /**
-   * Uploads a component, points `alias` to it, and returns its hash.
+   * Uploads a component, points `alias` to it, and returns its hash. The options confirm effects
+   * that would otherwise prevent the deployment, as the flags of `aspen upload` do.
    *
    * @param {string} alias
    * @param {Uint8Array | ArrayBuffer} component
-   * @param {Abortable} [options]
+   * @param {Abortable & { allowBreaking?: boolean, allowDataLoss?: boolean,
+   *   allowFailingTimers?: boolean }} [options]
    * @param {[]} extra
    * @returns {Promise<string>}
    */
   async upload(alias, component, options = {}, ...extra) {
-    const { signal } = checkOptions('upload', options, ['signal'], extra);
+    const flags = /** @type {const} */ (['allowBreaking', 'allowDataLoss', 'allowFailingTimers']);
+    const { signal } = checkOptions('upload', options, ['signal', ...flags], extra);
+    const allow = flags.map((flag) => options[flag] === true);
     const code = binary(component) ?? typeError(component, 'Uint8Array', 'component');
-    const hash = await run(signal, (abort) => this.#inner.upload(alias, code, abort));
+    const hash = await run(signal, (abort) => this.#inner.upload(alias, code, allow, abort));
     this.#signatures.delete(alias);
     return hash;
   }
@@ -46,7 +50,8 @@ export class Functions {
    * Returns a component's function signatures in WIT syntax, and refreshes their cache.
    *
    * @param {string} component
-   * @param {Abortable} [options]
+   * @param {Abortable & { allowBreaking?: boolean, allowDataLoss?: boolean,
+   *   allowFailingTimers?: boolean }} [options]
    * @param {[]} extra
    * @returns {Promise<string[]>}
    */

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use aspen_bindings::{
     CallKind, Connection, Stream, expiry, first_run, lease, list_timers, milliseconds, precondition,
 };
+use aspen_client::tables::Allow;
 use aspen_client::{Error, ErrorKind};
 use napi::bindgen_prelude::{Buffer, Env};
 use napi_derive::napi;
@@ -277,12 +278,15 @@ impl Client {
         env: &'env Env,
         name: String,
         component: Buffer,
+        allow: (bool, bool, bool),
         abort: Option<&Abort>,
     ) -> Reply<'env, String> {
         let client = self.0.client();
+        let (breaking, data_loss, failing_timers) = allow;
+        let allow = Allow { breaking, data_loss, failing_timers };
         let component = component.to_vec();
         run(env, abort, async move {
-            Ok(client.functions().upload(&name, component).await?.to_string())
+            Ok(client.functions().allowing(allow).upload(&name, component).await?.to_string())
         })
     }
 

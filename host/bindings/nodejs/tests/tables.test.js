@@ -75,7 +75,7 @@ test('a generated client sees only its fields and version', async () => {
   const row = { self: -1n, from: 1, at: '2nd', unitPrice: 1, unit_price: undefined };
   assert.deepEqual(await classes.get([-1n, 1]), { ...row, unregistered: 9 });
   assert.deepEqual(await client.table('class').get([-1, 1]), { ...row, undeclared: 9 });
-  await assert.rejects(moving.get([1]), FailedPrecondition);
+  await assert.rejects(moving.get([2], { at: time }), FailedPrecondition);
   assert.deepEqual(await moving.get([2]), { id: 2, price: 500 });
 });
 

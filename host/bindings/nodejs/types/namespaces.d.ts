@@ -5,20 +5,27 @@ export class Functions {
     /** Use `client.functions` instead. @param {unknown} inner */
     constructor(inner: unknown);
     /**
-     * Uploads a component, points `alias` to it, and returns its hash.
+     * Uploads a component, points `alias` to it, and returns its hash. The options confirm effects
+     * that would otherwise prevent the deployment, as the flags of `aspen upload` do.
      *
      * @param {string} alias
      * @param {Uint8Array | ArrayBuffer} component
-     * @param {Abortable} [options]
+     * @param {Abortable & { allowBreaking?: boolean, allowDataLoss?: boolean,
+     *   allowFailingTimers?: boolean }} [options]
      * @param {[]} extra
      * @returns {Promise<string>}
      */
-    upload(alias: string, component: Uint8Array | ArrayBuffer, options?: Abortable): Promise<string>;
+    upload(alias: string, component: Uint8Array | ArrayBuffer, options?: Abortable & {
+        allowBreaking?: boolean;
+        allowDataLoss?: boolean;
+        allowFailingTimers?: boolean;
+    }): Promise<string>;
     /**
      * Returns a component's function signatures in WIT syntax, and refreshes their cache.
      *
      * @param {string} component
-     * @param {Abortable} [options]
+     * @param {Abortable & { allowBreaking?: boolean, allowDataLoss?: boolean,
+     *   allowFailingTimers?: boolean }} [options]
      * @param {[]} extra
      * @returns {Promise<string[]>}
      */

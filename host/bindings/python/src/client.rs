@@ -8,6 +8,7 @@ use aspen_bindings::{
     CallKind, CallResult, Connection, Invocation, Stream, expectation, first_run, lease,
     list_timers, milliseconds, precondition,
 };
+use aspen_client::tables::Allow;
 use aspen_client::{Error, ErrorKind};
 use aspen_core::function::FunctionSignature;
 use pyo3::IntoPyObjectExt;
@@ -220,10 +221,20 @@ impl Client {
         run(event_loop, async move { Ok(plain(client.leases().revoke(lease(&id)?).await?)) })
     }
 
-    fn upload(&self, alias: String, component: Data, event_loop: Loop<'_, '_>) -> Reply {
+    fn upload(
+        &self,
+        alias: String,
+        component: Data,
+        allow: (bool, bool, bool),
+        event_loop: Loop<'_, '_>,
+    ) -> Reply {
+        let (breaking, data_loss, failing_timers) = allow;
+        let allow = Allow { breaking, data_loss, failing_timers };
         let client = self.0.get()?.client();
         run(event_loop, async move {
-            Ok(plain(client.functions().upload(&alias, component.0).await?.to_string()))
+            Ok(plain(
+                client.functions().allowing(allow).upload(&alias, component.0).await?.to_string(),
+            ))
         })
     }
 

@@ -75,7 +75,7 @@ class Tables(unittest.TestCase):
         self.assertEqual(self.client.table("class").get(-1, 1), {**row, "undeclared": 9})
         moving = MovingTable(self.client)
         with self.assertRaisesRegex(errors.FailedPrecondition, "found version 1"):
-            moving.get(1)
+            moving.get(2, at=self.time)
         with moving.watch(start=self.time) as watch:
             change = next(watch)
         self.assertEqual((change.before, change.after), (None, {"id": 2, "price": 500}))

@@ -98,6 +98,7 @@ impl ErrorKind {
             | ComponentTooLarge { .. }
             | IntervalOutOfRange { .. }
             | TimerWithReads
+            | BadJob
             | BadTimerName
             | TimerTooLarge { .. }
             | TooManyShards { .. }
@@ -121,8 +122,10 @@ impl ErrorKind {
             | TooManyPrepared
             | OverQuota { .. }
             | TooManyQuotas
+            | TooManyJobs
             | TooManyIdempotencyKeys
             | OverShare { .. } => Self::ResourceExhausted,
+            JobRunning { .. } | JobCommitted { .. } | ParametersChanged => Self::FailedPrecondition,
             UploadIncomplete | WrongLayout { .. } => Self::FailedPrecondition,
             Locked { .. } | AttemptOver | ComponentChanged => Self::Unavailable,
             LeaseNotOwned { .. } | AuthorRevoked => Self::PermissionDenied,

@@ -5,16 +5,17 @@
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Manifest;
-use aspen_core::ids::{ComponentHash, ComponentRef, ShardId};
+use aspen_core::ids::{ComponentHash, Name, ShardId};
 use aspen_core::view::Alias;
 use aspen_protocol::{ComponentInfo, request};
-use aspen_tables::schema::Schema;
 use futures::FutureExt;
 
 use crate::arguments::to_name;
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::functions::calls::to_component;
 use crate::handles::Functions;
+use crate::tables::dependents::Deployment;
+use crate::tables::deploy::{Prepared, assign};
 
 impl Functions<'_> {
     /// Points an alias to a previously uploaded component on every shard.
@@ -23,17 +24,25 @@ impl Functions<'_> {
     /// `NotFound` if the component has not been uploaded. `OutcomeUnknown` if some shards may have
     /// been updated; repeat the request to update the remaining shards.
     pub async fn set_alias(self, name: &str, component: ComponentHash) -> Result<(), Error> {
-        self.update_alias(&Command::Point { name: to_name(name)?, component, source: None }).await
+        self.deploy(&to_name(name)?, component, None, None).boxed().await
     }
 
     /// Removes an alias from every shard, along with components that no other alias or its history
     /// references. Returns false if the alias does not exist.
     ///
     /// # Errors
+    /// `FailedPrecondition` if the alias has pending timers or a running job.
     /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
     /// remaining shards.
     pub async fn remove_alias(self, name: &str) -> Result<bool, Error> {
-        let remove = &Command::RemoveName { name: to_name(name)? };
+        let name = to_name(name)?;
+        if let Some(tables) = self.tables {
+            tables.wait_for_alias(&name).boxed().await?;
+            if !self.allow.failing_timers {
+                tables.check_removal(&name).boxed().await?;
+            }
+        }
+        let remove = &Command::RemoveName { name };
         let existed = self.client.update_all_shards(|shard| async move {
             match self.client.must_propose(shard, remove).await? {
                 Outcome::NameRemoved { existed, .. } => Ok(existed),
@@ -51,8 +60,14 @@ impl Functions<'_> {
     /// `NotFound` if the component has not been uploaded. `OutcomeUnknown` if some shards may have
     /// been updated; repeat the request to update the remaining shards.
     pub async fn canary(self, name: &str, share: Option<(ComponentHash, u8)>) -> Result<(), Error> {
-        self.update_alias(&Command::Canary { name: to_name(name)?, canary: share, source: None })
-            .await
+        let name = to_name(name)?;
+        if let Some((component, percent)) = share {
+            return self.deploy(&name, component, Some(percent), None).boxed().await;
+        }
+        if let Some(tables) = self.tables.filter(|_| !self.allow.failing_timers) {
+            tables.check_end_of_canary(&name).boxed().await?;
+        }
+        self.update_alias(&Command::Canary { name, canary: None, source: None }).await
     }
 
     /// Points `name` to a component from the history of the alias `source`. Behaves like
@@ -69,61 +84,56 @@ impl Functions<'_> {
         component: ComponentHash,
         percent: Option<u8>,
     ) -> Result<(), Error> {
-        let name = to_name(name)?;
-        let source = Some(to_name(source)?);
-        let command = match percent {
-            Some(percent) => Command::Canary { name, canary: Some((component, percent)), source },
-            None => Command::Point { name, component, source },
-        };
-        self.update_alias(&command).await
+        self.deploy(&to_name(name)?, component, percent, Some(to_name(source)?)).boxed().await
     }
 
     /// Proposes an alias change on every shard.
-    async fn update_alias(self, command: &Command) -> Result<(), Error> {
+    pub(crate) async fn update_alias(self, command: &Command) -> Result<(), Error> {
         let updated = self.client.update_all_shards(|shard| async move {
             match self.client.must_propose(shard, command).await? {
                 Outcome::AliasSet => Ok(()),
                 _ => Err(Error::bad_outcome()),
             }
         });
-        let (name, component, is_canary) = match command {
-            Command::Point { name, component, .. } => (name, component, false),
-            Command::Canary { name, canary: Some((component, _)), .. } => (name, component, true),
-            _ => return updated.await.map(drop),
-        };
-        let schemas = self.schemas(*component).await?;
-        self.deploy(name.as_str(), schemas, is_canary, updated).await.map(drop)
+        updated.await.map(drop)
     }
 
-    /// Returns a component's tables, or none if it is unknown or inaccessible. Deploying it then
-    /// fails with a more precise error.
-    pub(crate) async fn schemas(self, component: ComponentHash) -> Result<Vec<Schema>, Error> {
-        let describe = request::Describe { component: ComponentRef::Hash(component) };
-        match self.client.send(ShardId::new(0), describe).await {
-            Err(it) if matches!(it.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
-                Ok(vec![])
-            }
-            manifest => {
-                manifest?.tables.iter().map(|it| Ok(Schema::parse(it.as_bytes())?)).collect()
+    /// Deploys a stored component.
+    async fn deploy(
+        self,
+        alias: &Name,
+        component: ComponentHash,
+        canary: Option<u8>,
+        source: Option<Name>,
+    ) -> Result<(), Error> {
+        let store = |name: Name| async move {
+            let canary = canary.filter(|_| name == *alias);
+            self.update_alias(&assign(&name, component, canary, source)).await
+        };
+        self.deploy_with(Deployment { alias, canary, allow: self.allow }, component, None, store)
+            .await
+    }
+
+    /// Deploys a component. `store` assigns it to the alias or to the staging alias.
+    pub(super) async fn deploy_with<F: Future<Output = Result<(), Error>>>(
+        self,
+        deployment: Deployment<'_>,
+        component: ComponentHash,
+        uploaded: Option<&[u8]>,
+        store: impl FnOnce(Name) -> F,
+    ) -> Result<(), Error> {
+        let alias = deployment.alias;
+        let Some(tables) = self.tables else { return store(alias.clone()).await };
+        match tables.prepare(deployment, component, uploaded).boxed().await? {
+            Prepared::Running(job) => tables.wait(job).boxed().await?,
+            Prepared::Direct => store(alias.clone()).await?,
+            Prepared::Staged(plans) => {
+                store(alias.staging(component.as_bytes())).await?;
+                tables.deploy_staged(deployment, component, &plans).boxed().await?;
             }
         }
-    }
-
-    /// Runs `activate` between the schema changes that must precede it and those that follow it.
-    pub(super) async fn deploy<T>(
-        self,
-        alias: &str,
-        schemas: Vec<Schema>,
-        is_canary: bool,
-        activate: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
-        let Some(tables) = self.tables else { return activate.await };
-        let migrating = tables.prepare(alias, schemas, is_canary).boxed().await?;
-        let activated = activate.await?;
-        self.client.routes().evict(alias);
-        let migrated = tables.register(alias, &migrating).boxed().await;
-        migrated.map_err(|error| error.context("the component is active").partial_if(true))?;
-        Ok(activated)
+        self.client.routes().evict(alias.as_str());
+        Ok(())
     }
 
     /// Returns an alias's current and previous components.

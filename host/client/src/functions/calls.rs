@@ -145,7 +145,7 @@ impl Client {
         let Outcome::Faulted { fault: GuestFault::SchemaChanging, .. } = outcome else {
             return false;
         };
-        let backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+        let backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(100));
         let (since, backoff) = wait.get_or_insert((Instant::now(), backoff));
         Box::pin(sleep(backoff.pause())).await;
         since.elapsed() < self.link().timeout()

@@ -15,6 +15,7 @@ use crate::arguments::to_name;
 use crate::client::requests::update_shards;
 use crate::error::Error;
 use crate::handles::Functions;
+use crate::tables::dependents::Deployment;
 
 /// Maximum number of times to restart an upload whose parts expired on a shard before it completed.
 const RESTARTS_MAX: u32 = 2;
@@ -33,7 +34,8 @@ impl Functions<'_> {
     /// tables, and waits for their index builds and migrations.
     ///
     /// # Errors
-    /// `FailedPrecondition` if a table is incompatible or an index cannot be built.
+    /// `FailedPrecondition` if a table is incompatible, a row violates the new schema, or an
+    /// effect is not [allowed](Self::allowing); nothing has changed.
     /// `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if some shards
     /// may have been updated; repeat the request to update the remaining shards.
     pub async fn upload(
@@ -47,7 +49,8 @@ impl Functions<'_> {
     /// Like [`Self::upload`], but calls `progress` after each part or whole component is delivered.
     ///
     /// # Errors
-    /// `FailedPrecondition` if a table is incompatible or an index cannot be built.
+    /// `FailedPrecondition` if a table is incompatible, a row violates the new schema, or an
+    /// effect is not [allowed](Self::allowing); nothing has changed.
     /// `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if some shards
     /// may have been updated; repeat the request to update the remaining shards.
     pub async fn upload_with(
@@ -66,10 +69,21 @@ impl Functions<'_> {
             )));
         }
         let hash = ComponentHash::of(&bytes);
+        let bytes = &bytes;
+        let store = |name| async move { self.store(&name, bytes, hash, progress).await };
+        let deployment = Deployment { alias: &name, canary: None, allow: self.allow };
+        self.deploy_with(deployment, hash, Some(bytes), store).await.map(|()| hash)
+    }
+
+    async fn store(
+        self,
+        name: &Name,
+        bytes: &Bytes,
+        hash: ComponentHash,
+        progress: impl Fn(UploadProgress),
+    ) -> Result<(), Error> {
         let size = bytes.len() as u64;
         let total = size * self.client.router().all().count() as u64;
-        let name = &name;
-        let bytes = &bytes;
         let progress = &progress;
         // Concurrent uploads would only compete for bandwidth and for the compiler.
         let uploaded = update_shards(self.client.router().all().collect(), 1, |shard| async move {
@@ -83,8 +97,7 @@ impl Functions<'_> {
             sent(size);
             Ok::<_, Error>(())
         });
-        let schemas = aspen_tables::component::schemas(bytes)?;
-        self.deploy(name.as_str(), schemas, false, uploaded).await.map(|_| hash)
+        uploaded.await.map(drop)
     }
 
     async fn upload_whole(

@@ -1,13 +1,14 @@
 //! [`Batch`]: an optimistic transaction on which the synchronous rules of `aspen-tables` can run.
 //!
 //! A key that has not been fetched reads as absent and is recorded. The work is then repeated with
-//! those keys, so many rows need only two or three round trips. Guarantees that a result is
-//! returned only if everything that it was computed from is still valid at the commit.
+//! those keys, so many rows need only two or three round trips. Guarantees that the transaction
+//! validates everything that the result was computed from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::transaction::TransactionBuilder;
+use aspen_core::placement::{is_change_marker, is_descriptor_key};
+use aspen_core::transaction::{Transact, TransactionBuilder};
 use aspen_core::view::Record;
 use aspen_tables::TableError;
 use aspen_tables::layout::Cell;
@@ -20,10 +21,9 @@ use crate::options::ReadAt;
 #[derive(Default)]
 pub(super) struct Batch {
     records: BTreeMap<Vec<u8>, Option<Record>>,
-    missing: BTreeSet<Vec<u8>>,
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// The result of the last read. After a unique violation, it points to the other row.
-    pub last_read: Option<Vec<u8>>,
+    /// The keys that the work has read.
+    reads: BTreeSet<Vec<u8>>,
 }
 
 impl Batch {
@@ -38,42 +38,49 @@ impl Batch {
         Some(self.records.get(key)?.as_ref()?.value.as_bytes())
     }
 
-    /// Discards a fetched key, so that the commit does not validate it.
-    pub fn evict(&mut self, key: &[u8]) {
-        self.records.remove(key);
-    }
-
     /// Returns the size of the fetched values.
     pub fn bytes(&self) -> usize {
         self.records.values().flatten().map(|record| record.value.as_bytes().len()).sum()
     }
 
-    /// Runs `work` and commits its writes. Returns `None` after a conflict.
-    pub async fn commit<T>(
-        mut self,
+    /// Runs `work`. Returns its result, and the transaction that must commit for it to be valid.
+    pub async fn run<T>(
+        &mut self,
         tables: Tables<'_>,
         work: impl Fn(&mut Batch) -> T,
-    ) -> Result<Option<T>, Error> {
-        let mut result = work(&mut self);
-        while !self.missing.is_empty() {
-            let missing = std::mem::take(&mut self.missing).into_iter().collect();
-            self.fetch(tables, missing).await?;
+    ) -> Result<(T, Transact), Error> {
+        let result = loop {
+            self.reads.clear();
             self.writes.clear();
-            result = work(&mut self);
-        }
+            let result = work(self);
+            let missing = self.reads.iter().filter(|key| !self.records.contains_key(*key));
+            let missing: Vec<_> = missing.cloned().collect();
+            if missing.is_empty() {
+                break result;
+            }
+            self.fetch(tables, missing).await?;
+        };
         let mut transaction = TransactionBuilder::new();
-        for (key, record) in &self.records {
-            if !(is_injected(Bug::BlindBackfill) && self.writes.contains_key(key)) {
+        for (key, record) in self.records.iter().filter(|(key, _)| self.reads.contains(*key)) {
+            // A marker that was found is written again. Validating it would let a frequently
+            // written row starve the job.
+            let is_marker = record.is_some() && is_change_marker(key);
+            if !is_marker && (is_descriptor_key(key) || !is_injected(Bug::BlindBackfill)) {
                 transaction = transaction.read(key, record);
             }
         }
-        for (key, value) in self.writes {
+        for (key, value) in std::mem::take(&mut self.writes) {
             transaction = match value {
                 Some(value) => transaction.write(key, value),
                 None => transaction.delete(key),
             };
         }
-        Ok(tables.try_commit(transaction).await?.then_some(result))
+        Ok((result, transaction.build()?.into()))
+    }
+
+    /// Makes the transaction depend on a key.
+    pub fn validate(&mut self, key: &[u8]) {
+        self.reads.insert(key.into());
     }
 }
 
@@ -82,12 +89,11 @@ impl Store for Batch {
     const CELL: Cell = Cell::Clients;
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
-        if !self.records.contains_key(key) && !self.writes.contains_key(key) {
-            self.missing.insert(key.into());
+        if let Some(written) = self.writes.get(key) {
+            return Ok(written.clone());
         }
-        let written = self.writes.get(key).cloned();
-        self.last_read = written.unwrap_or_else(|| self.stored(key).map(Vec::from));
-        Ok(self.last_read.clone())
+        self.validate(key);
+        Ok(self.stored(key).map(Vec::from))
     }
 
     fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), TableError> {

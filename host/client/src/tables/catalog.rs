@@ -1,27 +1,27 @@
 //! Reads and stores table descriptors.
 //!
-//! The copy on shard 0 is authoritative and changes by compare-and-swap. Guarantees that it changes
-//! only once all shards have it, so copies are at most one epoch apart, however many clients change
-//! a table concurrently and wherever they are interrupted.
+//! The copy on shard 0 is authoritative, and changes together with the record of a job. Guarantees
+//! that the other copies only move to later revisions, whichever node or client stores them.
 
 use std::time::Duration;
 
-use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::ShardId;
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::placement::{TABLE_PREFIX, descriptor_key};
+use aspen_core::state::{Job, JobStep};
 use aspen_core::transaction::{BuildError, TransactionBuilder};
 use aspen_core::view::Record;
 use aspen_tables::descriptor::{Descriptor, TableState, unregistered};
 use aspen_tables::layout;
 use aspen_tables::schema::check_name;
-use futures::future::try_join_all;
+use futures::future::join_all;
 
 use crate::error::{Error, ErrorKind};
 use crate::handles::Tables;
 use crate::options::{ReadAt, ScanOptions};
 
-pub(super) const PRIMARY: ShardId = ShardId::new(0);
+pub(super) const PRIMARY: ShardId = Job::SHARD;
 
 /// Sees every transaction that was prepared before the scan and commits. Unlike a snapshot or a
 /// linearizable scan, it does not need an instant at which no key in the range is locked.
@@ -29,8 +29,8 @@ pub(super) const COMMITTED: ReadAt = ReadAt::Stale(Duration::ZERO);
 
 /// One shard's copy of a descriptor.
 pub(super) struct Stored {
-    key: Key,
-    record: Option<Record>,
+    pub key: Key,
+    pub record: Option<Record>,
     pub table: Option<Descriptor>,
 }
 
@@ -45,7 +45,7 @@ impl Tables<'_> {
         Ok(tables)
     }
 
-    /// Returns a table's registered schema and the states of its indexes.
+    /// Returns a table's registered schema.
     ///
     /// # Errors
     /// `NotFound` if the table does not exist.
@@ -54,7 +54,8 @@ impl Tables<'_> {
     }
 
     /// Copies every valid descriptor to the shards that lack it. This is needed after the keys of
-    /// tables have been copied to a cluster with another number of shards.
+    /// tables have been restored to a cluster with another number of shards. Requires the `admin`
+    /// permission.
     pub async fn distribute_schemas(self) -> Result<(), Error> {
         for name in self.names().await? {
             match self.synchronize(&name).await {
@@ -102,16 +103,45 @@ impl Tables<'_> {
         Ok(Stored { key, table: table.transpose()?, record })
     }
 
-    /// Returns the authoritative descriptor once every shard has it or a later one.
-    pub(super) async fn synchronize(self, name: &str) -> Result<Stored, Error> {
-        let primary = self.stored(name, PRIMARY, ReadAt::Latest).await?;
-        if let Some(table) = &primary.table
-            && !(is_injected(Bug::EarlyBackfill) && table.backfill_epoch() > Some(table.since))
-        {
-            let shards = self.client.router().all().skip(1);
-            try_join_all(shards.map(|shard| self.copy_to(shard, table))).await?;
+    /// Registers a table whose other keys have been imported from another cluster.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the table exists, or if the descriptor has an unfinished change.
+    pub async fn adopt(self, table: &Descriptor) -> Result<(), Error> {
+        let name = &table.name;
+        let refused = |reason| Err(Error::precondition(format!("table {name} {reason}")));
+        if table.state != TableState::Ready {
+            return refused("was exported during a schema change; export it again");
         }
-        Ok(primary)
+        let primary = self.stored(name, PRIMARY, ReadAt::Latest).await?;
+        let revision = match &primary.table {
+            Some(it) if it.state != TableState::Dropped => return refused("already exists"),
+            earlier => table.revision.max(earlier.as_ref().map_or(0, |it| it.revision + 1)),
+        };
+        let value = Descriptor { revision, ..table.clone() }.encode();
+        // The authoritative copy is last, so that an interrupted import can be repeated.
+        for shard in self.client.router().all().skip(1).chain([PRIMARY]) {
+            let unchanged = TransactionBuilder::new().read(&primary.key, &primary.record);
+            if !self.try_commit(unchanged.write(key_of(name, shard)?, &value)).await? {
+                return refused("was created during the import");
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the authoritative descriptor to every shard.
+    pub(super) async fn synchronize(self, name: &str) -> Result<(), Error> {
+        match self.stored(name, PRIMARY, ReadAt::Latest).await?.table {
+            Some(table) => self.distribute(&table).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns once every shard has this descriptor or a later one. An unavailable shard does not
+    /// delay the others.
+    pub(super) async fn distribute(self, table: &Descriptor) -> Result<(), Error> {
+        let shards = self.client.router().all().skip(1);
+        join_all(shards.map(|shard| self.copy_to(shard, table))).await.into_iter().collect()
     }
 
     async fn copy_to(self, shard: ShardId, table: &Descriptor) -> Result<(), Error> {
@@ -120,19 +150,31 @@ impl Tables<'_> {
             let key = key_of(&table.name, shard)?;
             let record = self.client.get(&key).await?;
             let decode = |it: &Record| Descriptor::decode(&table.name, it.value.as_bytes()).ok();
-            let copy = Stored { key, table: record.as_ref().and_then(decode), record };
-            let is_current =
-                copy.table.as_ref().is_some_and(|it| it == table || it.epoch > table.epoch);
-            if is_current || self.swap(&copy, table).await? {
+            let copy = record.as_ref().and_then(decode);
+            if copy.is_some_and(|it| it == *table || it.revision > table.revision) {
                 return Ok(());
+            }
+            let swap = TransactionBuilder::new().read(&key, &record).write(&key, table.encode());
+            match self
+                .commit_step(
+                    shard,
+                    JobStep { transact: swap.build()?.into(), ..JobStep::default() },
+                )
+                .await
+            {
+                Err(error) if error.kind() == ErrorKind::Conflict => {}
+                result => return result,
             }
         }
     }
 
-    /// Replaces a copy. Returns false if it has changed since it was read.
-    pub(super) async fn swap(self, before: &Stored, next: &Descriptor) -> Result<bool, Error> {
-        let swap = TransactionBuilder::new().read(&before.key, &before.record);
-        self.try_commit(swap.write(&before.key, next.encode())).await
+    /// Commits one step of a job.
+    pub(super) async fn commit_step(self, shard: ShardId, step: JobStep) -> Result<(), Error> {
+        match self.client.must_propose(shard, &Command::AdvanceJob(step.into())).await? {
+            Outcome::Committed { .. } => Ok(()),
+            Outcome::Conflict { revision, conflicts } => Err(Error::conflict(revision, conflicts)),
+            _ => Err(Error::bad_outcome()),
+        }
     }
 
     /// Commits writes to the keys of tables. Returns false after a conflict.
@@ -150,7 +192,7 @@ pub(super) fn key_of(name: &str, shard: ShardId) -> Result<Key, Error> {
 }
 
 pub(super) fn live(name: &str, table: Option<Descriptor>) -> Result<Descriptor, Error> {
-    table.filter(|table| table.state == TableState::Live).ok_or_else(|| not_found(name))
+    table.filter(Descriptor::is_live).ok_or_else(|| not_found(name))
 }
 
 pub(super) fn not_found(name: &str) -> Error {

@@ -14,10 +14,11 @@ use aspen_core::view::{Item, Record};
 use aspen_protocol::ErrorReply;
 use aspen_tables::TableError;
 use aspen_tables::TableErrorKind::Corrupt;
-use aspen_tables::descriptor::{Descriptor, IndexState};
+use aspen_tables::descriptor::{Descriptor, TableState};
 use aspen_tables::guest::decode_id;
-use aspen_tables::layout::{self, Cell, INDEXES, ROWS, SEQUENCES};
+use aspen_tables::layout::{self, Cell, INDEXES, MARKERS, ROWS, SEQUENCES, SHADOWS};
 use aspen_tables::row::Row;
+use aspen_tables::shadow::is_stale;
 use aspen_tables::write::Total;
 use futures::TryStreamExt;
 
@@ -79,6 +80,8 @@ struct Checker<'a> {
     claimed: BTreeMap<Vec<u8>, Option<(Key, Revision)>>,
     /// The groups, by the key of their cell for clients.
     groups: BTreeMap<Vec<u8>, Group>,
+    /// The shadow rows that may replace stale rows. They also sort before the rows.
+    shadows: BTreeMap<Key, Record>,
     /// The problems, each with the transaction that repairs it.
     problems: Vec<(ProblemKind, Vec<u8>, Option<TransactionBuilder>)>,
 }
@@ -126,8 +129,9 @@ impl Tables<'_> {
         let mut scan = self.client.scan(range, ScanOptions::default().at(ReadAt::Snapshot)).await?;
         let prefixes =
             table.indexes.iter().map(|it| layout::index_prefix(&table.name, it)).collect();
-        let (report, entries, claimed, groups, problems) = Default::default();
-        let mut checker = Checker { table, prefixes, report, entries, claimed, groups, problems };
+        let (report, entries, claimed, groups, shadows, problems) = Default::default();
+        let mut checker =
+            Checker { table, prefixes, report, entries, claimed, groups, shadows, problems };
         while let Some(item) = scan.try_next().await? {
             checker.visit(item);
             let keys = checker.report.rows + checker.report.entries;
@@ -142,8 +146,13 @@ impl Checker<'_> {
     fn visit(&mut self, Item { key, record }: Item) {
         let rest = layout::split(key.as_bytes()).map_or(&[][..], |(_, rest)| rest);
         if rest.starts_with(INDEXES.as_bytes()) {
-            self.report.entries += 1;
             self.visit_entry(key, record);
+        } else if rest.starts_with(SHADOWS.as_bytes()) || rest.starts_with(MARKERS.as_bytes()) {
+            if self.table.state == TableState::Ready {
+                self.delete(ProblemKind::ExtraEntry, &key, &record);
+            } else if self.table.has_stale_rows() {
+                self.shadows.insert(key, record);
+            }
         } else if rest.starts_with(ROWS.as_bytes()) {
             self.report.rows += 1;
             if let Err(error) = self.visit_row(&key, &record) {
@@ -163,9 +172,11 @@ impl Checker<'_> {
         let is_cell = |cell: Cell| {
             index.is_some_and(|it| it.index.is_aggregate()) && bytes.last() == Some(&(cell as u8))
         };
-        if index.is_some_and(|index| index.state == IndexState::Deleting) {
+        // A job is building or deleting this entry.
+        if index.is_none() && self.table.state != TableState::Ready {
             return;
         }
+        self.report.entries += 1;
         if is_cell(Cell::Clients) {
             self.groups.entry(bytes.into()).or_default().stored = Some(record);
         } else if is_cell(Cell::Calls)
@@ -178,16 +189,15 @@ impl Checker<'_> {
     }
 
     fn visit_row(&mut self, key: &Key, record: &Record) -> Result<(), TableError> {
-        let row = Row::decode(self.table, record.value.as_bytes())?;
+        let shadow = is_stale(self.table, record.value.as_bytes())
+            .then(|| layout::sibling(&self.table.name, SHADOWS, key.as_bytes()))
+            .and_then(|shadow| self.shadows.remove(&shadow[..]));
+        let row = Row::decode(self.table, shadow.as_ref().unwrap_or(record).value.as_bytes())?;
         if layout::row_key(&row)? != key.as_bytes() {
             return Err(Corrupt.error("the row is stored under another row's key"));
         }
-        let is_complete = |state| state == IndexState::Readable;
-        if self.table.maintained().any(|it| is_complete(it.state) && row.epoch < it.since) {
-            return Err(Corrupt.error("the row is older than an index; import it again"));
-        }
         let pointer = layout::pointer(&self.table.name, key.as_bytes());
-        for index in self.table.maintained() {
+        for index in &self.table.indexes {
             let Some(entry) = layout::entry_key(&row, index)? else { continue };
             if index.index.is_aggregate() {
                 self.expect(entry, Total::of(&row, &index.index));

@@ -13,9 +13,10 @@ use aspen_core::key::{Key, KeyRange};
 use aspen_core::view::{Item, Record};
 use aspen_protocol::WatchToken;
 use aspen_tables::descriptor::{Descriptor, IndexDescriptor};
-use aspen_tables::layout::{self, ROWS, Selection};
+use aspen_tables::layout::{self, ROWS, SHADOWS, Selection};
 use aspen_tables::row::{self, epoch_of};
 use aspen_tables::schema::{Field, Schema};
+use aspen_tables::shadow::is_stale;
 use aspen_tables::types::Type;
 use aspen_tables::value::Value;
 use aspen_tables::write::Total;
@@ -38,11 +39,13 @@ const INDEX_PAGE_ROWS: usize = 128;
 pub struct Row {
     /// A map from field names to values. It is displayed as JSON.
     pub fields: Value,
-    /// The version of the row type. During a migration, it may be the previous version. It is 0 if
-    /// a watch delivers a row of a version that the table no longer has.
+    /// The version of the row type. It is 0 if a watch delivers a row of a version that the table
+    /// no longer has.
     pub version: u32,
     /// The type of each field, in order. It is empty if the version is 0.
     pub types: Vec<Type>,
+    /// The former names of fields, each with the field's position.
+    former: Vec<(String, usize)>,
 }
 
 /// A range of a table's primary key or of an index.
@@ -84,11 +87,13 @@ pub struct RowChange<T = Row> {
 }
 
 /// The changes to a table's rows, with the guarantees of a [`Watch`]. Writes that leave a row
-/// unchanged, such as those of an index build, are omitted.
+/// unchanged are omitted. After a migration, each row changes to the new version.
 #[derive(Debug)]
 pub struct RowWatch {
     client: Client,
     table: Descriptor,
+    /// The descriptor before the last migration that the watch has seen.
+    previous: Option<Descriptor>,
     declared: Option<Schema>,
     watch: Watch,
     /// A change set that is not decoded yet.
@@ -117,17 +122,23 @@ impl Row {
     /// # Errors
     /// `FailedPrecondition` if the row is corrupt or newer than the descriptor.
     pub fn decode(table: &Descriptor, stored: &[u8]) -> Result<Row, Error> {
-        let oldest = table.migration.as_ref().map_or(table.since, |it| it.previous_since);
-        if epoch_of(stored) < Some(oldest)
+        if epoch_of(stored) < Some(table.since)
             && let Some((_, fields)) = row::untyped(stored)
         {
-            return Ok(Row { fields: Value::Map(fields), version: 0, types: vec![] });
+            return Ok(Row {
+                fields: Value::Map(fields),
+                version: 0,
+                types: vec![],
+                former: vec![],
+            });
         }
         let row = row::Row::decode(table, stored)?;
-        let version = table.version.saturating_sub(row.needs_migration().into());
-        let fields = table.migration_for(row.epoch).map_or(&table.fields, |it| &it.fields);
-        let types = fields.iter().map(|field| field.ty.clone()).collect();
-        Ok(Row { fields: Value::Map(row.into_entries()), version, types })
+        let types = table.fields.iter().map(|field| field.ty.clone()).collect();
+        let fields = table.fields.iter().enumerate();
+        let former =
+            fields.flat_map(|(at, it)| it.renamed_from.iter().map(move |it| (it.clone(), at)));
+        let fields = Value::Map(row.into_entries());
+        Ok(Row { fields, version: table.version, types, former: former.collect() })
     }
 
     /// Returns exactly the declared fields; see [`Tables::declared`].
@@ -137,9 +148,18 @@ impl Row {
         };
         check_version(schema, self.version)?;
         let entry = |field: &Field| {
-            let value = match stored.iter_mut().zip(&self.types).find(|(it, _)| it.0 == field.name)
-            {
-                Some(((_, value), ty)) => (*ty == field.ty).then(|| std::mem::take(value)),
+            let find = |name: &String| {
+                let former = || Some(self.former.iter().find(|it| it.0 == *name)?.1);
+                stored.iter().position(|it| it.0 == *name).or_else(former)
+            };
+            let value = match field.names().find_map(find) {
+                Some(at) => {
+                    let mut value = std::mem::take(&mut stored[at].1);
+                    let ty = &self.types[at];
+                    let fits = field.ty.covers(ty)
+                        || (ty.covers(&field.ty) && field.ty.conform(&mut value).is_ok());
+                    fits.then_some(value)
+                }
                 None => field.default_value(),
             };
             let missing = || format!("table {} has no field `{field}`; {REGENERATE}", schema.name);
@@ -147,7 +167,7 @@ impl Row {
         };
         let fields = Value::Map(schema.fields.iter().map(entry).collect::<Result<_, Error>>()?);
         let types = schema.fields.iter().map(|field| field.ty.clone()).collect();
-        Ok(Row { fields, version: self.version, types })
+        Ok(Row { fields, version: self.version, types, former: vec![] })
     }
 }
 
@@ -172,7 +192,7 @@ struct Resolved {
 
 impl Resolved {
     fn new(table: &Descriptor, query: &Query, is_aggregate: bool) -> Result<Self, Error> {
-        let index = query.index.as_ref().map(|name| table.readable(name)).transpose()?;
+        let index = query.index.as_ref().map(|name| table.index(name)).transpose()?;
         if index.is_some_and(|it| it.index.is_aggregate()) != is_aggregate {
             return Err(Error::invalid("counts and sums have totals; other indexes have rows"));
         }
@@ -182,22 +202,16 @@ impl Resolved {
             let range = query.selection.clone().range(table.shape(), index.map(|it| &it.index))?;
             range.unwrap_or_default()
         };
-        if let Some(cursor) = &query.after {
-            layout::resume(&mut range, cursor, query.reverse);
-        }
         let rows = layout::prefix(&table.name, ROWS);
         let prefix = index.map_or(rows, |index| layout::index_prefix(&table.name, index));
+        if let Some(cursor) = &query.after {
+            let index = index.map(|it| &it.index);
+            let position = query.selection.position(table.shape(), index, &prefix, cursor)?;
+            layout::resume(&mut range, position, query.reverse);
+        }
         let Range { start, end } = range;
         let range = ([&prefix[..], &start].concat()..[&prefix[..], &end].concat()).into();
         Ok(Self { index: index.cloned(), prefix, range })
-    }
-
-    /// Fails if the index was dropped while it was being read.
-    fn validate(&self, table: &Descriptor) -> Result<(), Error> {
-        if self.index.as_ref().is_some_and(|index| !table.indexes.contains(index)) {
-            return Err(Error::new(ErrorKind::Conflict, "the index was dropped during the read"));
-        }
-        Ok(())
     }
 }
 
@@ -212,17 +226,46 @@ impl Tables<'_> {
         let Some(key) = layout::lookup_key(table, descriptor.shape(), key)? else {
             return Ok(None);
         };
-        let Some(record) = self.client.get_at(key, at).await? else { return Ok(None) };
+        let record = self.client.get_at(&key, at).await?;
+        let Some(record) = self.current(&descriptor, &key, record, at).await? else {
+            return Ok(None);
+        };
         self.decode(&mut descriptor, record.value.as_bytes()).await.map(Some)
     }
 
     /// Returns one page of rows. A page may be empty although more rows follow.
     ///
     /// # Errors
-    /// As for [`Self::get`], and `FailedPrecondition` if the index is missing or incomplete.
+    /// As for [`Self::get`], and `FailedPrecondition` if the index is missing.
     pub async fn scan(self, table: &str, query: &Query, at: ReadAt) -> Result<RowPage, Error> {
         let mut descriptor = self.descriptor_at(table, at).await?;
-        let resolved = Resolved::new(&descriptor, query, false)?;
+        loop {
+            let page = self.page(&descriptor, query, at).await;
+            if !self.has_changed(&mut descriptor, at, page.as_ref().err()).await? {
+                return page;
+            }
+        }
+    }
+
+    /// Reloads a descriptor after a read. Returns true if the read overlapped a schema change, and
+    /// must be repeated.
+    async fn has_changed(
+        self,
+        table: &mut Descriptor,
+        at: ReadAt,
+        error: Option<&Error>,
+    ) -> Result<bool, Error> {
+        let is_unrelated = error.is_some_and(|it| it.kind() != ErrorKind::FailedPrecondition);
+        if is_unrelated || at.historical().is_some() {
+            return Ok(false);
+        }
+        let epoch = table.epoch;
+        *table = self.describe(&table.name).await?;
+        Ok(table.epoch != epoch)
+    }
+
+    async fn page(self, table: &Descriptor, query: &Query, at: ReadAt) -> Result<RowPage, Error> {
+        let resolved = Resolved::new(table, query, false)?;
         if resolved.range.is_empty() || query.limit == Some(0) {
             return Ok(RowPage::default());
         }
@@ -231,25 +274,14 @@ impl Tables<'_> {
         let options = ScanOptions::default().reverse(query.reverse).limit(limit).at(at);
         let page = self.client.scan_page(resolved.range.clone(), options).await?;
         let last = page.items.last().filter(|_| page.next.is_some());
-        let next = last.map(|last| last.key.as_bytes()[resolved.prefix.len()..].to_vec());
-        let records = match &resolved.index {
-            Some(_) => self.follow(table, &page.items, at).await?,
-            None => page.items.iter().map(|item| Some(item.record.clone())).collect(),
-        };
-        if resolved.index.is_some() && at.historical().is_none() {
-            descriptor = self.describe(table).await?;
-            resolved.validate(&descriptor)?;
-        }
+        let next = last.map(|last| layout::cursor(&resolved.prefix, last.key.as_bytes()));
         let mut rows = vec![];
-        for (item, record) in page.items.iter().zip(&records) {
-            let Some(stored) = record.as_ref().map(|it| it.value.as_bytes()) else { continue };
-            if let Some(index) = &resolved.index
-                && let Ok(row) = row::Row::decode(&descriptor, stored)
-                && layout::entry_key(&row, index)?.as_deref() != Some(item.key.as_bytes())
-            {
-                continue;
-            }
-            rows.push(self.decode(&mut descriptor, stored).await?);
+        // Concurrent gets share messages, but each historical read holds one of a shard's few views.
+        for items in page.items.chunks(if at.historical().is_some() { 1 } else { INDEX_PAGE_ROWS })
+        {
+            let index = resolved.index.as_ref();
+            let reads: Vec<_> = items.iter().map(|it| self.row_of(table, index, it, at)).collect();
+            rows.extend(try_join_all(reads).await?.into_iter().flatten());
         }
         Ok(RowPage { rows, next })
     }
@@ -282,7 +314,18 @@ impl Tables<'_> {
     /// # Errors
     /// As for [`Self::scan`].
     pub async fn total(self, table: &str, query: &Query, at: ReadAt) -> Result<Total, Error> {
-        let resolved = Resolved::new(&self.descriptor_at(table, at).await?, query, true)?;
+        let mut descriptor = self.descriptor_at(table, at).await?;
+        loop {
+            let total = self.sum(&descriptor, query, at).await;
+            if !self.has_changed(&mut descriptor, at, total.as_ref().err()).await? {
+                return total;
+            }
+        }
+    }
+
+    async fn sum(self, table: &Descriptor, query: &Query, at: ReadAt) -> Result<Total, Error> {
+        self.declared.map_or(Ok(()), |schema| check_version(schema, table.version))?;
+        let resolved = Resolved::new(table, query, true)?;
         let mut total = Total::default();
         if !resolved.range.is_empty() {
             let options =
@@ -292,13 +335,7 @@ impl Tables<'_> {
                 total = total.plus(Total::decode(Some(item.record.value.as_bytes()))?);
             }
         }
-        let descriptor = self.descriptor_at(table, at).await?;
-        if let Some(schema) = self.declared {
-            // During a migration, a total covers rows of both versions.
-            let oldest = descriptor.version.saturating_sub(descriptor.migration.is_some().into());
-            check_version(schema, descriptor.version).and(check_version(schema, oldest))?;
-        }
-        resolved.validate(&descriptor).map(|()| total)
+        Ok(total)
     }
 
     /// Watches the rows whose primary keys start with the values `prefix`, or all rows if it is
@@ -341,7 +378,16 @@ impl Tables<'_> {
         let changes = VecDeque::new();
         let client = self.client.clone();
         let token = watch.token();
-        Ok(RowWatch { client, table, declared, watch, received: None, changes, token })
+        Ok(RowWatch {
+            client,
+            table,
+            previous: None,
+            declared,
+            watch,
+            received: None,
+            changes,
+            token,
+        })
     }
 
     /// Like [`Row::decode`], but first reloads the descriptor if the row is newer.
@@ -369,21 +415,49 @@ impl Tables<'_> {
         }
     }
 
-    /// Fetches the rows that index entries point to. Concurrent gets share messages.
-    async fn follow(
+    /// Returns the row for a scanned key, unless it no longer matches.
+    async fn row_of(
         self,
-        table: &str,
-        entries: &[Item],
+        table: &Descriptor,
+        index: Option<&IndexDescriptor>,
+        item: &Item,
         at: ReadAt,
-    ) -> Result<Vec<Option<Record>>, Error> {
-        let mut records = vec![];
-        // Each historical read holds one of a shard's few views.
-        for entries in entries.chunks(if at.historical().is_some() { 1 } else { INDEX_PAGE_ROWS }) {
-            let key = |entry: &Item| layout::pointed_key(table, entry.record.value.as_bytes());
-            let gets: Vec<_> = entries.iter().map(|it| self.client.get_at(key(it), at)).collect();
-            records.extend(try_join_all(gets).await?);
+    ) -> Result<Option<Row>, Error> {
+        let mut key = item.key.as_bytes().to_vec();
+        let mut record = Some(item.record.clone());
+        if index.is_some() {
+            key = layout::pointed_key(&table.name, item.record.value.as_bytes());
+            record = Box::pin(self.client.get_at(&key, at)).await?;
         }
-        Ok(records)
+        let Some(record) = self.current(table, &key, record, at).await? else { return Ok(None) };
+        let stored = record.value.as_bytes();
+        if let Some(index) = index
+            && layout::entry_key(&row::Row::decode(table, stored)?, index)?.as_deref()
+                != Some(item.key.as_bytes())
+        {
+            return Ok(None);
+        }
+        Row::decode(table, stored)?.project(self.declared).map(Some)
+    }
+
+    /// Replaces a stale row with its shadow.
+    async fn current(
+        self,
+        table: &Descriptor,
+        key: &[u8],
+        record: Option<Record>,
+        at: ReadAt,
+    ) -> Result<Option<Record>, Error> {
+        let is_stale = |record: &Option<Record>| {
+            record.as_ref().is_some_and(|it| is_stale(table, it.value.as_bytes()))
+        };
+        if !is_stale(&record) {
+            return Ok(record);
+        }
+        let keys = vec![key.to_vec(), layout::sibling(&table.name, SHADOWS, key)];
+        let records = Box::pin(self.client.get_many(keys, at)).await?.records;
+        let [row, shadow] = records.try_into().map_err(|_| Error::protocol())?;
+        Ok(if is_stale(&row) { shadow.or(row) } else { row })
     }
 }
 
@@ -436,6 +510,16 @@ impl RowWatch {
 
     async fn row(&mut self, image: Option<Image>) -> Result<Option<Row>, Error> {
         let Some(value) = image.and_then(|image| image.value) else { return Ok(None) };
-        self.client.tables().decode(&mut self.table, value.as_bytes()).await.map(Some)
+        let stored = value.as_bytes();
+        let epoch = epoch_of(stored);
+        if let Some(previous) = self.previous.as_ref().filter(|it| epoch <= Some(it.epoch)) {
+            return Row::decode(previous, stored).map(Some);
+        }
+        let before = (epoch > Some(self.table.epoch)).then(|| self.table.clone());
+        let row = self.client.tables().decode(&mut self.table, stored).await;
+        if let Some(before) = before.filter(|it| it.since != self.table.since) {
+            self.previous = Some(before);
+        }
+        row.map(Some)
     }
 }

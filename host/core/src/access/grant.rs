@@ -113,7 +113,9 @@ impl Grant {
         component: &ComponentRef,
         function: &str,
     ) -> Result<(), Permission> {
-        let Some(name) = component.name() else { return self.require(Permission::Admin) };
+        let Some(name) = component.name().filter(|name| !name.is_staging()) else {
+            return self.require(Permission::Admin);
+        };
         let component = Pattern::of_name(name.as_str());
         let wanted = Permission::Run { mode, component, function: Pattern::of_name(function) };
         self.require(wanted).map_err(|mut needs| {
@@ -177,7 +179,7 @@ impl Grant {
 
     /// Fails unless the client may upload components or manage timers under this name.
     pub fn deploy(&self, name: &Name) -> Result<(), Permission> {
-        self.require(Permission::Deploy(Pattern::of_name(name.as_str())))
+        self.require(Permission::Deploy(Pattern::of_name(name.base().as_str())))
     }
 
     /// Fails unless the client may upload components under at least one name.

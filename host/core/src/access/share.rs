@@ -26,6 +26,16 @@ pub struct Tenant {
     pub write: Vec<Pattern>,
 }
 
+impl Tenant {
+    /// Returns true if `other` may access every key that this tenant may.
+    pub(crate) fn is_within(&self, other: &Tenant) -> bool {
+        let covers = |all: &[Pattern], own: &[Pattern]| {
+            own.iter().all(|keys| all.iter().any(|allowed| allowed.includes(keys)))
+        };
+        covers(&other.read, &self.read) && covers(&other.write, &self.write)
+    }
+}
+
 impl From<Owner> for Tenant {
     fn from(owner: Owner) -> Tenant {
         Tenant { owner, read: vec![], write: vec![] }

@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use crate::access::{Tenant, is_within_share};
 use crate::apply::context::Context;
+use crate::apply::scope::intersect;
 use crate::entry::{Outcome, Upload};
 use crate::function::Functions;
 use crate::ids::{ComponentHash, Name, Owner};
@@ -33,36 +34,47 @@ pub struct Deploy<'a> {
 }
 
 impl Deploy<'_> {
-    /// Returns the new target of an alias. If an administrator reverts to a component that the
-    /// alias already references, the original deployer is kept. Otherwise a rollback would give a
-    /// tenant's code access to all keys.
-    fn target(&self, before: Option<&Alias>, component: ComponentHash) -> AliasTarget {
-        let earlier = || {
-            let canary = before?.canary.iter().map(|canary| &canary.target);
-            before?.history.iter().rev().chain(canary).find(|it| it.component == component)
-        };
-        let deployer = self.tenant.cloned().map(Box::new).or_else(|| earlier()?.deployer.clone());
+    /// Returns the new target of the alias `name`, or `None` if `source` lacks the component.
+    ///
+    /// The deployer's keys become the default key scope, so they must not widen what callers can
+    /// access. A component keeps its deployer when an administrator rolls back to it or copies it
+    /// from `source`. Except in a rollback, an alias keeps within the scope of the tenant that
+    /// deployed it, until that tenant deploys again.
+    fn target<S: State>(
+        &self,
+        state: &S,
+        name: &Name,
+        component: ComponentHash,
+        source: Option<&Name>,
+    ) -> Result<Option<AliasTarget>, HostError> {
         let Context { time, caller, .. } = *self.context;
-        AliasTarget { component, time, caller, deployer }
+        let target = |deployer| Ok(Some(AliasTarget { component, time, caller, deployer }));
+        let find = |alias: Option<&Alias>| {
+            alias?.targets().filter(|it| it.component == component).last().cloned()
+        };
+        let before = state.alias(&name.base())?;
+        let mut deployer = self.tenant.cloned().map(Box::new);
+        if let (None, Some(source)) = (self.tenant, source) {
+            let Some(found) = find(state.alias(source)?.as_deref()) else { return Ok(None) };
+            if *source == name.staging(component.as_bytes()) {
+                return Ok(Some(AliasTarget { time, ..found }));
+            }
+            deployer = found.deployer;
+        }
+        if let (None, Some(earlier)) = (&deployer, find(before.as_deref())) {
+            return target(earlier.deployer);
+        }
+        let limit = before.as_ref().and_then(|alias| alias.current().deployer.as_deref());
+        target(match (deployer, limit) {
+            (None, limit) => limit.cloned().map(Box::new),
+            (Some(new), Some(limit)) if new.owner != limit.owner && !new.is_within(limit) => {
+                let read = intersect(&new.read, Some(&limit.read));
+                let write = intersect(&new.write, Some(&limit.write));
+                Some(Box::new(Tenant { owner: limit.owner, read, write }))
+            }
+            (deployer, _) => deployer,
+        })
     }
-}
-
-/// Returns the deployer to record when a stored component gets another alias: the requesting
-/// tenant, or else the component's deployer under `source`. The hash alone does not identify the
-/// deployer, because several principals can deploy the same component.
-fn deployer<S: State>(
-    state: &S,
-    deploy: &Deploy<'_>,
-    component: ComponentHash,
-    source: Option<&Name>,
-) -> Result<Result<Option<Tenant>, Refusal>, HostError> {
-    let (None, Some(source)) = (deploy.tenant, source) else {
-        return Ok(Ok(deploy.tenant.cloned()));
-    };
-    let alias = state.alias(source)?;
-    let history = alias.iter().flat_map(|alias| &alias.history);
-    let target = history.rev().find(|target| target.component == component);
-    Ok(target.map(|it| it.deployer.as_deref().cloned()).ok_or(Refusal::ComponentUnknown))
 }
 
 /// Stores a component and points an alias to it.
@@ -104,7 +116,7 @@ pub fn store<S: State>(
         state.set_header(header);
         state.set_component(&component, bytes);
     }
-    set(state, deploy, name, component)?;
+    set(state, deploy, name, component, None)?;
     functions.prepare(&component, bytes);
     Ok(Outcome::Uploaded { component })
 }
@@ -126,13 +138,7 @@ pub fn point<S: State>(
     if let Some(refusal) = check_share(state, deploy, name, component, None)? {
         return Ok(Outcome::Refused(refusal));
     }
-    let tenant = match deployer(state, deploy, component, source)? {
-        Ok(tenant) => tenant,
-        Err(refusal) => return Ok(Outcome::Refused(refusal)),
-    };
-    let deploy = Deploy { tenant: tenant.as_ref(), ..*deploy };
-    set(state, &deploy, name, component)?;
-    Ok(Outcome::AliasSet)
+    set(state, deploy, name, component, source)
 }
 
 /// Routes a share of an alias's calls to another stored component; `None` removes the canary.
@@ -152,12 +158,10 @@ pub fn canary<S: State>(
             if let Some(refusal) = check_share(state, deploy, name, *component, None)? {
                 return Ok(Outcome::Refused(refusal));
             }
-            let tenant = match deployer(state, deploy, *component, source)? {
-                Ok(tenant) => tenant,
-                Err(refusal) => return Ok(Outcome::Refused(refusal)),
+            let Some(target) = deploy.target(state, name, *component, source)? else {
+                return unknown;
             };
-            let deploy = Deploy { tenant: tenant.as_ref(), ..*deploy };
-            Some(Canary { target: deploy.target(Some(&before), *component), percent: *percent })
+            Some(Canary { target, percent: *percent })
         }
     };
     let history = before.history.clone();
@@ -185,7 +189,13 @@ pub fn exists<S: State>(state: &S, component: &ComponentHash) -> Result<bool, Ho
 
 /// Returns true if the alias exists or the alias limit has not been reached.
 fn has_capacity<S: State>(state: &S, name: &Name) -> Result<bool, HostError> {
-    Ok(state.alias(name)?.is_some() || state.aliases()?.len() < ALIASES_MAX)
+    if state.alias(name)?.is_some() {
+        return Ok(true);
+    }
+    // The staging alias of a new alias has reserved its place.
+    let aliases = state.aliases()?;
+    Ok(aliases.len() < ALIASES_MAX
+        || (aliases.len() == ALIASES_MAX && aliases.iter().any(|(it, _)| it.base() == *name)))
 }
 
 /// Returns a refusal if a tenant would exceed its share of aliases or components. `bytes` is the
@@ -248,9 +258,10 @@ pub fn evict_oldest_large<S: State>(
     owner: Owner,
     name: &Name,
 ) -> Result<bool, HostError> {
+    let name = &name.base();
     let Some(before) = state.alias(name)? else { return Ok(false) };
     for old in before.history.iter().filter(|it| it.component != before.current().component) {
-        if old.owner() == owner && is_stored_large(state, &old.component)? {
+        if owner.may_use(old.owner()) && is_stored_large(state, &old.component)? {
             let mut alias = Alias::clone(&before);
             alias.history.retain(|target| target.component != old.component);
             return replace(state, name, Some(&before), alias).map(|()| true);
@@ -279,10 +290,13 @@ fn set<S: State>(
     deploy: &Deploy<'_>,
     name: &Name,
     component: ComponentHash,
-) -> Result<(), HostError> {
+    source: Option<&Name>,
+) -> Result<Outcome, HostError> {
     let before = state.alias(name)?;
     let mut history = before.as_ref().map_or(vec![], |alias| alias.history.clone());
-    let target = deploy.target(before.as_deref(), component);
+    let Some(target) = deploy.target(state, name, component, source)? else {
+        return Ok(Outcome::Refused(Refusal::ComponentUnknown));
+    };
     if history
         .last()
         .is_none_or(|now| now.component != component || now.deployer != target.deployer)
@@ -290,7 +304,8 @@ fn set<S: State>(
         history.push(target);
         history.drain(..history.len().saturating_sub(ALIAS_HISTORY_MAX));
     }
-    replace(state, name, before.as_deref(), Alias { history, canary: None })
+    replace(state, name, before.as_deref(), Alias { history, canary: None })?;
+    Ok(Outcome::AliasSet)
 }
 
 /// Stores the alias and removes components that are no longer referenced.

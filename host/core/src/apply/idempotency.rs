@@ -77,7 +77,7 @@ pub fn store<S: State>(
     // The last part is shorter than the others, and may be empty.
     let parts = (0..=rest.len() / IDEMPOTENCY_PART_BYTES).map(|number| {
         let payload = rest.split_to(rest.len().min(IDEMPOTENCY_PART_BYTES));
-        let record = Internal { owner: claim.owner, due, payload };
+        let record = Internal::new(claim.owner, due, payload);
         WriteOp::set(key_of(claim, Some(number as u8)), record.to_value())
     });
     commit(state, context, Cause::Transaction { caller: context.caller }, parts)
@@ -118,7 +118,10 @@ fn bind<S: State>(
     let binding = match live(state, context, &key)?.filter(|_| !is_injected(Bug::RebindKey)) {
         Some(binding) => Internal { due: binding.due.max(Some(expires)), ..binding },
         None if has_capacity(state, claim.owner)? => {
-            Internal { owner: claim.owner, due: Some(expires), payload: encode(&claim.anchor) }
+            let earlier = claim.before_access_control().map(|it| key_of(&it, None));
+            let earlier = earlier.map_or(Ok(None), |key| live(state, context, &key))?;
+            let anchor = earlier.map_or_else(|| encode(&claim.anchor), |it| it.payload);
+            Internal::new(claim.owner, Some(expires), anchor)
         }
         None => return Ok(Outcome::Refused(Refusal::TooManyIdempotencyKeys)),
     };
@@ -134,7 +137,15 @@ fn check(
     claim: &Claim,
     command: &Command,
 ) -> Result<Option<Outcome>, HostError> {
-    let refusal = match load(view, context, claim)? {
+    let mut stored = load(view, context, claim)?;
+    if let (None, Some(earlier)) = (&stored, claim.before_access_control()) {
+        stored = load(view, context, &earlier)?;
+        // No permission covers the result of another client's transaction closure.
+        if !claim.owner.is_admin() && stored.as_ref().is_some_and(|it| !it.2.is_empty()) {
+            return Ok(Some(Outcome::Refused(Refusal::IdempotencyMismatch)));
+        }
+    }
+    let refusal = match stored {
         Some((arguments, outcome, result))
             if arguments == claim.arguments || is_injected(Bug::IgnoreArguments) =>
         {

@@ -8,6 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use crate::apply::context::Context;
 use crate::bug::{Bug, is_injected};
 use crate::entry::Outcome;
@@ -33,7 +35,7 @@ pub fn set<S: State>(
         (Some(limit), Some(quota)) => quotas.set(Quota { limit, ..quota }),
         (Some(limit), None) if quotas.has_capacity() => {
             let used = Amount::default();
-            let cursor = Some(prefix.prefix_range().start);
+            let cursor = Some(Bytes::new());
             let quota =
                 Quota { prefix: prefix.to_prefix(), limit, used, cursor }.count_next(state)?;
             state.resident_mut().quotas.set(quota);
@@ -104,7 +106,9 @@ fn check_growth<S: State>(
     if refused.is_some() || is_injected(Bug::UnreservedQuota) {
         return Ok(refused);
     }
-    let matters = |key: &Key| growth.keys().any(|prefix| key.as_bytes().starts_with(prefix));
+    let matters = |key: &Key| {
+        resident.quotas.over(key.as_bytes()).iter().any(|it| growth.contains_key(it.prefix.begin()))
+    };
     let mut reserved = Growth::new();
     for (_, prepared) in resident.locks.all_prepared() {
         merge(&mut reserved, growth_of_prepare(state, &prepared.part, &matters)?, Amount::plus);

@@ -79,7 +79,7 @@ pub(super) fn call_with_authority(
 }
 
 /// Returns the keys of `limit` that are also in `scope`. Two patterns are nested or disjoint.
-fn intersect(limit: &[Pattern], scope: Option<&[Pattern]>) -> Vec<Pattern> {
+pub(super) fn intersect(limit: &[Pattern], scope: Option<&[Pattern]>) -> Vec<Pattern> {
     let scope = scope.unwrap_or(limit);
     let is_in = |all: &[Pattern], keys: &Pattern| all.iter().any(|allowed| allowed.includes(keys));
     let both = limit.iter().chain(scope).filter(|keys| is_in(limit, keys) && is_in(scope, keys));

@@ -4,6 +4,8 @@
 //! change to its timer share one revision, so each run takes effect exactly once. A run that meets
 //! a cross-shard lock has no effect, and the timer remains due.
 
+use std::collections::BTreeSet;
+
 use crate::apply::call::{self, Firing};
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
@@ -23,11 +25,12 @@ use crate::state::{
     Header, LastRun, NewTimer, State, Timer, TimerId, TimerQueue, TimerRun, TimerState,
 };
 use crate::transaction::WriteOp;
-use crate::view::HostError;
+use crate::view::{HostError, View};
 
 /// Creates or replaces a timer. Its function and arguments are checked when it fires.
 pub fn set<S: State>(
     state: &mut S,
+    functions: &dyn Functions,
     context: &Context,
     new: &NewTimer,
 ) -> Result<Effect, HostError> {
@@ -39,6 +42,7 @@ pub fn set<S: State>(
     if resolve(state, &new.call.component, &new.call.key)?.is_none() {
         return Ok(Refusal::ComponentUnknown.into());
     }
+    let timer = Timer { parameters: parameters(state, functions, &new.call)?, ..timer };
     let writes = [timer.to_write()];
     if let Some(refusal) = check_share(state, context.owner, writes.iter())? {
         return Ok(refusal.into());
@@ -81,10 +85,12 @@ pub fn release<S: State>(
     owner: Owner,
 ) -> Result<Effect, HostError> {
     let found = TimerQueue::new(owner).peek(state, None, TXN_OPS_MAX)?;
-    let count = found.len();
+    let is_full = found.len() == TXN_OPS_MAX;
+    let keys: BTreeSet<_> = found.into_iter().map(|timer| timer.key).collect();
+    let count = keys.len();
     let mut writes = vec![];
     let mut bytes = 0;
-    for key in found.into_iter().map(|timer| timer.key) {
+    for key in keys {
         // A backup in progress needs the deleted values from the change log.
         bytes += state.get(&key)?.map_or(0, |record| record.value.as_bytes().len());
         if bytes > VALUES_BEFORE_BYTES_MAX {
@@ -94,7 +100,7 @@ pub fn release<S: State>(
             writes.push(WriteOp::Delete { key });
         }
     }
-    let more = count == TXN_OPS_MAX || writes.len() < count;
+    let more = is_full || writes.len() < count;
     commit(state, context, writes, Outcome::Released { more }.into())
 }
 
@@ -125,7 +131,10 @@ pub fn fire<S: State>(
         _ => WriteOp::Delete { key: run.key.clone() },
     };
     let mut effect = Effect::from(Refusal::AuthorRevoked);
-    if let Some(scope) = &run.scope {
+    let hashes = timer.parameters.zip(parameters(state, functions, &timer.call)?);
+    if hashes.is_some_and(|(then, now)| then != now) {
+        effect = Refusal::ParametersChanged.into();
+    } else if let Some(scope) = &run.scope {
         let call = Call { scope: without_new_roles(scope.clone(), &timer), ..timer.call.clone() };
         let firing = Firing { authority: &timer.authority, done: after(Ok(CallEndKind::Returned)) };
         effect = call::run(state, functions, context, &call, Some(&firing))?;
@@ -140,6 +149,17 @@ pub fn fire<S: State>(
         _ => return Ok(effect),
     };
     commit(state, context, [after(ended)], effect)
+}
+
+/// Returns the hash of the parameter names of the function that a call resolves to.
+fn parameters(
+    view: &dyn View,
+    functions: &dyn Functions,
+    call: &Call,
+) -> Result<Option<u64>, HostError> {
+    let Some(resolved) = resolve(view, &call.component, &call.key)? else { return Ok(None) };
+    let manifest = functions.manifest(view, &resolved.component)?;
+    Ok(manifest.and_then(|it| Some(it.function(&call.function)?.parameters_hash())))
 }
 
 /// Removes the roles that the author has gained since it set the timer.
@@ -175,7 +195,7 @@ fn writable<S: State>(state: &S, context: &Context, id: &TimerId) -> Result<Key,
 }
 
 /// Adds writes to an effect that has none.
-fn commit<S: State>(
+pub(super) fn commit<S: State>(
     state: &mut S,
     context: &Context,
     writes: impl IntoIterator<Item = WriteOp>,

@@ -29,6 +29,7 @@ pub fn run<S: State>(
     state: &mut S,
     context: &Context,
     transact: &Transact,
+    checks_quotas: bool,
 ) -> Result<Effect, HostError> {
     if let Err(refusal) = transact.check().and_then(|()| context.check_transact(transact)) {
         return Ok(refusal.into());
@@ -53,7 +54,9 @@ pub fn run<S: State>(
     if let Some(refusal) = refused.or(check_results(state, operations)?) {
         return Ok(refusal.into());
     }
-    if let Some(refusal) = quotas::check(state, context, quotas::writes_of(operations))? {
+    if checks_quotas
+        && let Some(refusal) = quotas::check(state, context, quotas::writes_of(operations))?
+    {
         return Ok(refusal.into());
     }
     let mut writer = Writer::begin(state).owned_by(context.owner);

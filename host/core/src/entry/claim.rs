@@ -1,7 +1,7 @@
 //! [`Claim`]: the idempotency key of a request, as carried by its log entries.
 //!
-//! Guarantees that two principals never share a record. Out of scope: the protocol
-//! (`apply/idempotency.rs`).
+//! Guarantees that two principals never share a record, except for the records that predate the
+//! access list. Out of scope: the protocol (`apply/idempotency.rs`).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,17 @@ impl Fingerprint {
 }
 
 impl Claim {
+    /// The principal of every client in a cluster without an access list.
+    pub const ANYONE: Owner = Owner::ADMIN;
+
+    /// The principal of the nodes and their operators in a cluster with an access list.
+    pub const OPERATOR: Owner = Owner::new(1);
+
+    /// Returns the claim that the request would have made before the cluster had an access list.
+    pub(crate) fn before_access_control(&self) -> Option<Claim> {
+        (self.principal != Self::ANYONE).then(|| Claim { principal: Self::ANYONE, ..self.clone() })
+    }
+
     /// Returns the tag hash that selects the shard on which the key is bound to its anchor.
     pub fn home(&self) -> u64 {
         seahash::hash(&self.key.0)

@@ -19,7 +19,9 @@ use crate::ids::{
 };
 use crate::key::{Key, Pattern};
 use crate::limits::{BATCH_OPERATIONS_MAX, BATCH_READERS_MAX};
-use crate::state::{LeaseImage, NewTimer, QuotaLimit, Retention, TimerId, TimerRun};
+use crate::state::{
+    JobSpec, JobStep, LeaseImage, NewTimer, QuotaLimit, Retention, TimerId, TimerRun,
+};
 use crate::transaction::{Operation, Transact};
 use crate::two_phase::{Decide, Decision, Finish, Prepare};
 use crate::view::Record;
@@ -150,6 +152,12 @@ pub enum Command {
     Recall,
     /// Makes a failed timer pending again.
     RetryTimer(TimerId),
+    /// Starts a schema change. Sent to shard 0.
+    StartJob(Box<JobSpec>),
+    /// Cancels the job with this number, if it has this specification. Sent to shard 0.
+    CancelJob { id: u64, spec: Box<JobSpec> },
+    /// Takes one step of a job. Sent by the node that runs it.
+    AdvanceJob(Box<JobStep>),
 }
 
 impl Command {
@@ -169,6 +177,7 @@ impl Command {
             Command::Forget(_) | Command::Conclude(_) => false,
             Command::Verify | Command::Resume { .. } | Command::Restore(_) => false,
             Command::Release { .. } | Command::Bind { .. } | Command::Recall => true,
+            Command::StartJob(_) | Command::CancelJob { .. } | Command::AdvanceJob(_) => true,
             Command::FireTimer(_) => false,
         }
     }
@@ -195,6 +204,17 @@ impl Command {
     pub fn deploys(&self) -> bool {
         use Command::{Canary, FinishUpload, Point, Upload};
         matches!(self, Upload(_) | FinishUpload { .. } | Point { .. } | Canary { .. })
+    }
+
+    /// True if the command assigns a component to an alias from that alias's staging alias.
+    pub fn activates_staged(&self) -> bool {
+        match self {
+            Command::Point { name, component, source }
+            | Command::Canary { name, canary: Some((component, _)), source } => {
+                *source == Some(name.staging(component.as_bytes()))
+            }
+            _ => false,
+        }
     }
 
     /// For a step of a cross-shard transaction, returns the time that another shard has already
@@ -235,6 +255,9 @@ impl fmt::Display for Command {
             Command::SetTimer(_) => "set a timer",
             Command::CancelTimer(_) => "cancel a timer",
             Command::RetryTimer(_) => "retry a timer",
+            Command::StartJob(_) => "start a job",
+            Command::CancelJob { .. } => "cancel a job",
+            Command::AdvanceJob(_) => "advance a job",
             Command::SwitchProfile(_) => "switch the function profile",
             Command::Verify => "hash the state",
             Command::Resume { .. } => "resume after an outage",

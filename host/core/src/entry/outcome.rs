@@ -125,6 +125,8 @@ pub enum Outcome {
         /// The result of its transaction closure.
         result: Bytes,
     },
+    /// The job with this number was started or canceled.
+    Job { id: u64 },
 }
 
 impl Outcome {

@@ -145,10 +145,7 @@ impl fmt::Display for GuestFault {
             Self::TableKey => write!(f, "wrote a key under {TABLE_PREFIX}: use the table API"),
             Self::Table => write!(f, "cannot use a table"),
             Self::SchemaChanging => {
-                write!(
-                    f,
-                    "a schema change is in progress (repeat the upload if it was interrupted)"
-                )
+                write!(f, "a schema change is in progress (see `aspen table jobs`)")
             }
             Self::GlobalIndex => write!(
                 f,

@@ -7,11 +7,13 @@
 //! reported as a [`HostError`].
 
 use std::mem;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::function::fault::{CAUSE, GuestFault};
+use crate::function::signature::Manifest;
 use crate::ids::{
     Caller, CallerPrincipal, ComponentHash, Fuel, ProfileId, Revision, ShardId, Timestamp,
 };
@@ -96,6 +98,15 @@ pub enum CallEnd {
 pub trait Functions: Send + Sync {
     /// Runs one call to completion on this thread.
     fn call(&self, view: &dyn View, input: &CallInput<'_>) -> Result<CallResult, HostError>;
+
+    /// Returns the interface of a component, if the runtime knows it.
+    fn manifest(
+        &self,
+        _view: &dyn View,
+        _component: &ComponentHash,
+    ) -> Result<Option<Arc<Manifest>>, HostError> {
+        Ok(None)
+    }
 
     /// True if this binary supports the profile. A replica stops applying entries if its shard uses
     /// an unsupported profile.

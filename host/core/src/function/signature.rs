@@ -24,15 +24,19 @@ pub struct Manifest {
 }
 
 impl Manifest {
+    /// Returns the function with this name.
+    pub fn function(&self, name: &str) -> Option<&FunctionSignature> {
+        self.functions.iter().find(|function| function.name == name)
+    }
+
     /// Returns the functions of an earlier component that this component removes or changes
-    /// incompatibly, each paired with its new signature, if any. Parameter names may differ, since
-    /// arguments are positional.
+    /// incompatibly, each paired with its new signature, if any. Arguments are positional, so a
+    /// parameter may be renamed but not moved.
     pub fn breaks<'a>(
         &'a self,
         before: &'a Manifest,
     ) -> Vec<(&'a FunctionSignature, Option<&'a FunctionSignature>)> {
-        let now = |old: &FunctionSignature| self.functions.iter().find(|new| new.name == old.name);
-        let all = before.functions.iter().map(|old| (old, now(old)));
+        let all = before.functions.iter().map(|old| (old, self.function(&old.name)));
         all.filter(|(old, now)| now.is_none_or(|new| !new.replaces(old))).collect()
     }
 }
@@ -51,10 +55,30 @@ pub struct FunctionSignature {
 }
 
 impl FunctionSignature {
+    /// Hashes the names of the parameters, in order. They give stored arguments their meaning.
+    pub fn parameters_hash(&self) -> u64 {
+        let names: Vec<_> = self.params.iter().map(|param| &*param.name).collect();
+        seahash::hash(names.join(",").as_bytes())
+    }
+
+    /// True if every timer that was set for `other` can call this function with the same meaning.
+    pub fn accepts_timers_of(&self, other: &FunctionSignature) -> bool {
+        accepts_fields(&self.params, &other.params)
+            && self.routing.cross_shard <= other.routing.cross_shard
+            && self.routing.keeps_keys_of(&other.routing)
+    }
+
+    /// True if a parameter of `other` has another position in this function.
+    pub fn reorders(&self, other: &FunctionSignature) -> bool {
+        let position = |old: &Field| self.params.iter().position(|new| new.name == old.name);
+        other.params.iter().enumerate().any(|(at, old)| position(old).is_some_and(|it| it != at))
+    }
+
     /// True if this function accepts the calls of `other` and returns the same type.
     fn replaces(&self, other: &FunctionSignature) -> bool {
         let types = self.params.iter().map(|param| &param.ty);
         types.eq(other.params.iter().map(|param| &param.ty))
+            && !self.reorders(other)
             && self.result == other.result
             && self.routing.keeps_keys_of(&other.routing)
     }
@@ -120,6 +144,24 @@ impl Type {
     pub fn is_bytes(&self) -> bool {
         matches!(self, Type::List(element) if **element == Type::U8)
     }
+
+    /// True if this type equals `other`, except that it may have more cases.
+    fn accepts(&self, other: &Type) -> bool {
+        match (self, other) {
+            (Type::Enum(new), Type::Enum(old)) => old.iter().all(|case| new.contains(case)),
+            (Type::Variant(new), Type::Variant(old)) => old.iter().all(|case| new.contains(case)),
+            (Type::List(new), Type::List(old)) | (Type::Option(new), Type::Option(old)) => {
+                new.accepts(old)
+            }
+            (Type::Record(new), Type::Record(old)) => accepts_fields(new, old),
+            _ => self == other,
+        }
+    }
+}
+
+fn accepts_fields(new: &[Field], old: &[Field]) -> bool {
+    new.len() == old.len()
+        && new.iter().zip(old).all(|(new, old)| new.name == old.name && new.ty.accepts(&old.ty))
 }
 
 fn list<T: fmt::Display>(

@@ -41,6 +41,7 @@ pub const INTERNAL_KEY_MESSAGE: &str =
 pub enum Kind {
     Timer = 1,
     Idempotency = 2,
+    Job = 3,
 }
 
 /// Returns true for a key in the reserved part of the key space.
@@ -64,7 +65,8 @@ impl Key {
     /// Returns the kind and body of a key built by [`Key::internal`].
     pub fn internal_parts(&self) -> Option<(Kind, &[u8])> {
         let (kind, rest) = self.as_bytes().strip_prefix(INTERNAL_PREFIX)?.split_first()?;
-        let kind = [Kind::Timer, Kind::Idempotency].into_iter().find(|it| *it as u8 == *kind)?;
+        let kinds = [Kind::Timer, Kind::Idempotency, Kind::Job];
+        let kind = kinds.into_iter().find(|it| *it as u8 == *kind)?;
         Some((kind, rest.split_last_chunk::<8>()?.0))
     }
 }

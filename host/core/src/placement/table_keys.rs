@@ -5,15 +5,18 @@
 
 use std::sync::LazyLock;
 
+use bytes::Bytes;
+
 use super::router::ShardRouter;
 use crate::ids::ShardId;
-use crate::key::{Key, KeyError};
+use crate::key::{Key, KeyError, KeyRange};
 use crate::limits::SHARDS_MAX;
 
 /// The prefix of the keys of all tables.
 pub const TABLE_PREFIX: &str = "@table/";
 
 const DESCRIPTOR: &str = "/schema/{";
+const ROWS: &[u8] = b"/row/";
 
 /// For each shard, the smallest decimal tag that maps to it in the largest cluster. With jump
 /// consistent hashing, the tag maps to that shard in every cluster that has it.
@@ -28,13 +31,17 @@ static SHARD_TAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
     tags
 });
 
+/// Returns a tag that maps to a data shard in every cluster that has it.
+pub(crate) fn shard_tag(shard: ShardId) -> &'static str {
+    &SHARD_TAGS[usize::from(shard.get())]
+}
+
 /// Returns the key of a data shard's copy of a table's descriptor.
 ///
 /// # Errors
 /// Fails if the name is too long.
 pub fn descriptor_key(table: &str, shard: ShardId) -> Result<Key, KeyError> {
-    let tag = &SHARD_TAGS[usize::from(shard.get())];
-    Key::new([TABLE_PREFIX, table, DESCRIPTOR, tag, "}"].concat())
+    Key::new([TABLE_PREFIX, table, DESCRIPTOR, shard_tag(shard), "}"].concat())
 }
 
 /// Returns true for a key of any table.
@@ -44,9 +51,32 @@ pub fn is_table_key(key: &[u8]) -> bool {
 
 /// Returns true for a copy of a table's descriptor.
 pub fn is_descriptor_key(key: &[u8]) -> bool {
-    let Some(rest) = key.strip_prefix(TABLE_PREFIX.as_bytes()) else { return false };
-    let name = rest.iter().take_while(|byte| **byte != b'/').count();
-    rest[name..].starts_with(DESCRIPTOR.as_bytes())
+    split_table_key(key).is_some_and(|(_, rest)| rest.starts_with(DESCRIPTOR.as_bytes()))
+}
+
+/// Returns true for the key that logs a row's change during a schema change. These keys do not
+/// count toward the limit on writes, so that a call which fits without them also fits with them.
+pub fn is_change_marker(key: &[u8]) -> bool {
+    split_table_key(key).is_some_and(|(_, rest)| rest.starts_with(b"/log/"))
+}
+
+/// Returns the tag of a table's row, with its braces.
+pub(crate) fn row_tag(key: &[u8]) -> Option<&[u8]> {
+    let rest = split_table_key(key)?.1.strip_prefix(ROWS).filter(|it| it.starts_with(b"{"))?;
+    Some(&rest[..=rest.iter().position(|byte| *byte == b'}')?])
+}
+
+/// Returns the rows with `tag` in the table that contains `key`, and the end of that table.
+pub(crate) fn rows_with_tag(key: &[u8], tag: &[u8]) -> Option<(KeyRange, Bytes)> {
+    let (table, _) = split_table_key(key)?;
+    let end = KeyRange::prefix([table, b"/"].concat()).end?;
+    Some((KeyRange::prefix([table, ROWS, tag].concat()), end))
+}
+
+/// Splits a key after the name of its table.
+fn split_table_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
+    let name = key.strip_prefix(TABLE_PREFIX.as_bytes())?.iter().position(|byte| *byte == b'/')?;
+    Some(key.split_at(TABLE_PREFIX.len() + name))
 }
 
 #[cfg(test)]

@@ -23,6 +23,9 @@ use crate::view::{HostError, Record, View};
 
 const READING: &str = "reading an internal record";
 
+/// The time under which failed timers are indexed, so that they can be found but are never due.
+pub(super) const FAILED: Timestamp = Timestamp::new(u64::MAX);
+
 /// The value of an internal record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Internal {
@@ -30,11 +33,18 @@ pub struct Internal {
     pub owner: Owner,
     /// The entry time from which [`Internal::due`] returns the record, if any.
     pub due: Option<Timestamp>,
+    /// True if the record is also indexed as failed, although it remains due.
+    pub is_failing: bool,
     /// The feature's data, at least 32 bytes shorter than the largest value.
     pub payload: Bytes,
 }
 
 impl Internal {
+    /// Creates a record that is not failing.
+    pub fn new(owner: Owner, due: Option<Timestamp>, payload: Bytes) -> Self {
+        Self { owner, due, is_failing: false, payload }
+    }
+
     /// Encodes the record.
     pub fn to_value(&self) -> Value {
         Value::new(encode(self)).expect("each feature limits its payloads")
@@ -110,8 +120,8 @@ impl Internal {
     ) -> Result<(), HostError> {
         let (kind, _) = key.internal_parts().ok_or_else(|| HostError::new(READING, "bad key"))?;
         let mut write = |value: &Value, is_added: bool| {
-            let Internal { owner, due, .. } = Internal::of(value)?;
-            if let Some(due) = due {
+            let Internal { owner, due, is_failing, .. } = Internal::of(value)?;
+            for due in due.into_iter().chain(is_failing.then_some(FAILED)) {
                 put(state, &index_key(kind, owner, key, due)?, is_added.then(Bytes::new), revision);
             }
             let change = if is_added { Amount::plus } else { Amount::minus };

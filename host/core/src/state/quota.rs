@@ -8,6 +8,8 @@
 //! A prefix that contains a complete tag maps to one shard, which gets the full limit. The limit
 //! for any other prefix is split evenly among all shards, because shards do not know each other's
 //! usage. Quotas are held in memory; [`Quotas::take_changes`] returns the changes to persist.
+//!
+//! A quota on a whole tag, `{TAG}*` or `{TAG}/*`, also covers the rows with that tag in all tables.
 //! Out of scope: rejecting writes (`apply/quotas.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::ShardId;
 use crate::key::{Key, KeyRange, Pattern, Value};
 use crate::limits::{QUOTA_COUNT_BYTES_MAX, QUOTA_COUNT_KEYS_MAX, QUOTAS_MAX};
-use crate::placement::ShardRouter;
+use crate::placement::{ShardRouter, TABLE_PREFIX, row_tag, rows_with_tag};
 use crate::view::{HostError, View};
 
 /// An amount of stored data.
@@ -103,15 +105,61 @@ impl Quota {
         let Some(start) = self.cursor.clone() else { return Ok(self.clone()) };
         let mut found = Amount::default();
         let mut cursor = None;
-        view.scan(&KeyRange { start, ..self.prefix.prefix_range() }, false, &mut |key, record| {
-            if found.keys < QUOTA_COUNT_KEYS_MAX && found.bytes < QUOTA_COUNT_BYTES_MAX {
-                found = found.plus(Amount::of(key, Some(&record.value)));
+        let mut visited = 0;
+        self.scan(view, start, &mut |key, value| {
+            visited += 1;
+            if visited <= QUOTA_COUNT_KEYS_MAX && found.bytes < QUOTA_COUNT_BYTES_MAX {
+                found = found.plus(Amount::of(key, value));
             } else {
                 cursor = Some(Bytes::copy_from_slice(key));
             }
             cursor.is_none()
         })?;
         Ok(Quota { used: self.used.plus(found), cursor, ..self.clone() })
+    }
+
+    /// Visits the keys from `start` that the quota covers, in order, until `visit` returns false.
+    /// Also visits one key per table without its value, so that the caller can bound the work.
+    fn scan(
+        &self,
+        view: &dyn View,
+        start: Bytes,
+        visit: &mut dyn FnMut(&[u8], Option<&Value>) -> bool,
+    ) -> Result<(), HostError> {
+        let remaining =
+            |range: KeyRange| KeyRange { start: range.start.max(start.clone()), ..range };
+        let mut tables = remaining(KeyRange::prefix(TABLE_PREFIX));
+        let mut continues = true;
+        while let Some(tag) = self.tag().filter(|_| continues && !tables.is_empty()) {
+            let mut first = None;
+            view.scan(&tables, false, &mut |key, _| {
+                first = Some(key.to_vec());
+                false
+            })?;
+            let Some(first) = first else { break };
+            continues = visit(&first, None);
+            tables.start = [&first[..], &[0]].concat().into();
+            let Some((rows, end)) = rows_with_tag(&first, tag) else { continue };
+            tables.start = end;
+            if let Some(rows) = Some(remaining(rows)).filter(|it| continues && !it.is_empty()) {
+                view.scan(&rows, false, &mut |key, record| {
+                    continues = visit(key, Some(&record.value));
+                    continues
+                })?;
+            }
+        }
+        if !continues {
+            return Ok(());
+        }
+        let keys = remaining(self.prefix.prefix_range());
+        view.scan(&keys, false, &mut |key, record| visit(key, Some(&record.value)))
+    }
+
+    /// Returns the tag, with its braces, if the quota is on a whole tag.
+    fn tag(&self) -> Option<&[u8]> {
+        let prefix = self.prefix.begin();
+        let tag = prefix.strip_suffix(b"/").unwrap_or(prefix);
+        (!tag.strip_prefix(b"{")?.strip_suffix(b"}")?.contains(&b'}')).then_some(tag)
     }
 
     fn has_counted(&self, key: &[u8]) -> bool {
@@ -135,7 +183,7 @@ impl Quotas {
         self.by_prefix.values()
     }
 
-    /// Returns the quotas that apply to a key, longest prefix first.
+    /// Returns the quotas that apply to a key: by prefix, longest first, and then by tag.
     pub fn over(&self, key: &[u8]) -> Vec<&Quota> {
         let mut found = vec![];
         let mut upper = Bound::Included(key);
@@ -149,6 +197,9 @@ impl Quotas {
                 found.push(quota);
                 upper = Bound::Excluded(&key[..common]);
             }
+        }
+        if let Some(tag) = row_tag(key) {
+            found.extend(self.get(&[tag, b"/"].concat()).into_iter().chain(self.get(tag)));
         }
         found
     }
@@ -198,9 +249,9 @@ impl Quotas {
     ) -> Result<Option<&Quota>, HostError> {
         for quota in self.iter() {
             let mut found = Amount::default();
-            view.scan(&quota.prefix.prefix_range(), false, &mut |key, record| {
+            quota.scan(view, Bytes::new(), &mut |key, value| {
                 let is_counted = quota.has_counted(key);
-                found = found.plus(Amount::of(key, is_counted.then_some(&record.value)));
+                found = found.plus(Amount::of(key, value.filter(|_| is_counted)));
                 is_counted && continues()
             })?;
             if found != quota.used && continues() {

@@ -8,6 +8,8 @@
 //!          failed
 //! ```
 //!
+//! After a transient failure, a timer stays pending and repeats the run with backoff.
+//!
 //! A timer is an internal record on the shard of its name, so setting or canceling one is a write
 //! like any other. Out of scope: finding due timers (`timer_queue.rs`) and firing them
 //! (`apply/timers.rs`).
@@ -19,16 +21,14 @@ use crate::function::{Call, CallEndKind, CallScope, GuestFault};
 use crate::ids::{Caller, ComponentRef, Owner, Revision, Timestamp};
 use crate::key::{Key, KeyRange, Kind, Pattern, Value, is_internal};
 use crate::limits::{
-    NAME_BYTES_MAX, TIMER_ARGS_BYTES_MAX, TIMER_DUE_MS_MAX, TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX,
+    NAME_BYTES_MAX, TIMER_ARGS_BYTES_MAX, TIMER_DUE_MS_MAX, TIMER_INTERVAL_MS,
+    TIMER_NAME_BYTES_MAX, TIMER_RETRY_MS_MAX,
 };
 use crate::placement::tag_hash;
 use crate::refusal::Refusal;
-use crate::state::internal::Internal;
+use crate::state::internal::{FAILED, Internal};
 use crate::transaction::WriteOp;
 use crate::view::HostError;
-
-/// The time under which failed timers are indexed, so that they can be found but are never due.
-pub(super) const FAILED: Timestamp = Timestamp::new(u64::MAX);
 
 /// A timer as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +47,11 @@ pub struct Timer {
     pub runs: u64,
     /// The last run and its result.
     pub last: Option<LastRun>,
+    /// The original due time of a run that is being retried after a transient failure.
+    pub retrying_since: Option<Timestamp>,
+    /// The [hash](crate::function::FunctionSignature::parameters_hash) of the function's parameter
+    /// names when the timer was set, if the function existed.
+    pub parameters: Option<u64>,
 }
 
 /// The request from which a timer derives its rights. A timer set by another timer inherits it.
@@ -150,7 +155,18 @@ impl Timer {
         call.scope.keys = None;
         let authority = Authority { function: call.function.clone(), is_direct: true, keys: None };
         let state = TimerState::Pending;
-        Ok(Self { call, caller, authority, state, due, every_ms, runs: 0, last: None })
+        Ok(Self {
+            call,
+            caller,
+            authority,
+            state,
+            due,
+            every_ms,
+            runs: 0,
+            last: None,
+            retrying_since: None,
+            parameters: None,
+        })
     }
 
     /// Decodes the value of a timer's record.
@@ -176,24 +192,40 @@ impl Timer {
     pub fn to_write(&self) -> WriteOp {
         let key = self.id().key().expect("the name was checked when the timer was created");
         let due = Some(if self.state == TimerState::Failed { FAILED } else { self.due });
-        WriteOp::set(key, Internal { owner: self.owner(), due, payload: encode(self) }.to_value())
+        let is_failing = self.state != TimerState::Failed && self.has_failed();
+        let record = Internal { owner: self.owner(), due, is_failing, payload: encode(self) };
+        WriteOp::set(key, record.to_value())
+    }
+
+    /// Returns true if the last run wrote nothing. The timer may still be pending, because it
+    /// repeats or is being retried.
+    pub fn has_failed(&self) -> bool {
+        self.state == TimerState::Failed
+            || self.last.as_ref().is_some_and(|last| last.ended != Ok(CallEndKind::Returned))
     }
 
     /// Returns the timer after `run`, or `None` if it is finished. A repeating timer advances to
     /// its first time after the run, so missed runs are coalesced.
     pub(crate) fn after_run(mut self, run: LastRun) -> Option<Self> {
         self.runs += u64::from(run.ended != Err(Refusal::AuthorRevoked));
+        self.due = self.retrying_since.take().unwrap_or(self.due);
         match (&run.ended, self.every_ms) {
-            (Err(Refusal::AuthorRevoked), _) => self.state = TimerState::Failed,
+            (Err(Refusal::AuthorRevoked | Refusal::ParametersChanged), _) => {
+                self.state = TimerState::Failed;
+            }
+            (_, every_ms) if run.is_transient() => {
+                // Waiting as long as the run is overdue doubles the delay.
+                let is_repeated = self.last.as_ref().is_some_and(LastRun::is_transient);
+                let overdue = if is_repeated { run.time.since(self.due) } else { 0 };
+                let longest = every_ms.unwrap_or(u64::MAX).min(TIMER_RETRY_MS_MAX);
+                self.retrying_since = Some(self.due);
+                self.due = run.time.after(overdue.min(longest).max(*TIMER_INTERVAL_MS.start()));
+            }
             (_, Some(every_ms)) => {
                 let missed = run.time.since(self.due) / every_ms;
                 self.due = self.due.after((missed + 1).saturating_mul(every_ms));
             }
             (Ok(CallEndKind::Returned), None) => return None,
-            // A client also repeats such a call.
-            (Ok(CallEndKind::Faulted(GuestFault::SchemaChanging)), None) => {
-                self.due = run.time.after(*TIMER_INTERVAL_MS.start());
-            }
             (_, None) => self.state = TimerState::Failed,
         }
         Some(Self { last: Some(run), ..self })
@@ -212,6 +244,16 @@ impl TimerState {
 }
 
 impl LastRun {
+    /// Returns true if the run may succeed once there is capacity or a deployment has finished.
+    fn is_transient(&self) -> bool {
+        use Refusal::{OverQuota, OverShare, TooManyLeases, TooManyTimers};
+        matches!(
+            self.ended,
+            Ok(CallEndKind::Faulted(GuestFault::SchemaChanging | GuestFault::Table))
+                | Err(OverQuota { .. } | OverShare { .. } | TooManyLeases | TooManyTimers)
+        )
+    }
+
     /// Describes why the run wrote nothing, or returns `None` if the function returned.
     pub fn error(&self) -> Option<String> {
         match &self.ended {

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{ComponentRef, Owner, Revision, Timestamp};
 use crate::key::{INTERNAL_PREFIX, Key, KeyRange, Kind};
 use crate::limits::{SCAN_ENTRIES_MAX, TIMER_PAGE_BYTES};
-use crate::state::internal::{index_prefix, usage_key};
-use crate::state::timer::{FAILED, Timer, TimerId, TimerRun, TimerState};
+use crate::state::internal::{FAILED, index_prefix, usage_key};
+use crate::state::timer::{Timer, TimerId, TimerRun};
 use crate::view::{HostError, Record, View};
 
 /// A position in one owner's timers. Resuming from it avoids rereading the tombstones that fired
@@ -34,7 +34,7 @@ pub struct QueuedTimer {
 pub struct TimerFilter {
     /// Selects only the timers of this alias.
     pub component: Option<ComponentRef>,
-    /// Selects only failed timers.
+    /// Selects only the timers whose last run failed.
     pub failed: bool,
 }
 
@@ -45,6 +45,31 @@ pub struct TimerPage {
     pub timers: Vec<Timer>,
     /// The position after which the next page starts, or `None` at the end.
     pub next: Option<Key>,
+}
+
+/// The timers of a shard that fail or do not run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimerHealth {
+    /// The number of timers whose last run failed, up to 1,000.
+    pub failed: u64,
+    /// The milliseconds since the earliest pending timer became due.
+    pub overdue_ms: u64,
+}
+
+impl TimerHealth {
+    /// Reads the state of a shard's timers at entry time `now`.
+    pub fn read(view: &dyn View, now: Timestamp) -> Result<TimerHealth, HostError> {
+        let mut health = TimerHealth::default();
+        if TimerQueue::last_change(view)?.is_some() {
+            health.failed = few_failed(view)?.map_or(SCAN_ENTRIES_MAX, |keys| keys.len()) as u64;
+            for owner in TimerQueue::owners(view)? {
+                for first in TimerQueue::new(owner).peek(view, Some(now), 1)? {
+                    health.overdue_ms = health.overdue_ms.max(now.since(first.due));
+                }
+            }
+        }
+        Ok(health)
+    }
 }
 
 impl TimerQueue {
@@ -71,7 +96,7 @@ impl TimerQueue {
     }
 
     /// Returns the next 1 to `max` timers that are due by `until`, if any. Without `until`, failed
-    /// timers are included and come last.
+    /// timers come last, and those that are still pending appear twice.
     pub fn peek(
         &self,
         view: &dyn View,
@@ -160,7 +185,7 @@ impl TimerPage {
             view.scan(&range, false, &mut visit)?;
         }
         let mut timers = values.iter().map(Timer::decode).collect::<Result<Vec<_>, _>>()?;
-        timers.retain(|timer| !filter.failed || timer.state == TimerState::Failed);
+        timers.retain(|timer| !filter.failed || timer.has_failed());
         Ok(TimerPage { timers, next })
     }
 }

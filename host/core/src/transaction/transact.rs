@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::Key;
 use crate::limits::{LEASE_TTL_MS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX};
+use crate::placement::is_change_marker;
 use crate::refusal::Refusal;
 use crate::transaction::operation::{Expiry, Operation, WriteOp};
 use crate::transaction::read_set::{Read, check_read_set, read_keys};
@@ -59,7 +60,11 @@ impl Transact {
         let gets = self.operations().filter(is_get).count();
         let reads = self.reads.len() + gets;
         let writes = self.operations().count() - gets;
-        if reads + writes > TXN_OPS_MAX {
+        let keys = self.operations().filter(|it| !is_get(it)).filter_map(Operation::key);
+        let markers = || keys.filter(|key| is_change_marker(key.as_bytes())).count();
+        // There is at most one marker per row.
+        if reads + writes > TXN_OPS_MAX && reads + writes - markers().min(writes / 2) > TXN_OPS_MAX
+        {
             let reads = reads as u64;
             let writes = writes as u64;
             return Err(Refusal::TooManyReadsAndWrites { reads, writes });

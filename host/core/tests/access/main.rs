@@ -18,7 +18,7 @@ use aspen_core::ids::{
 };
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::PlacementChange;
-use aspen_core::state::{FirstRun, NewTimer, Retention, TimerFilter, TimerId};
+use aspen_core::state::{FirstRun, JobSpec, JobTask, NewTimer, Retention, TimerFilter, TimerId};
 use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
 use aspen_core::view::At;
 use aspen_protocol::authorize::authorize;
@@ -133,6 +133,15 @@ fn commands() -> Vec<(Request, Vec<&'static str>)> {
         (write(Command::RetryTimer(id)), vec!["deploy:shop"]),
         (write(Command::Retain(Retention { ms: 1, bytes: 1 })), vec!["admin"]),
         (write(Command::SetQuota { prefix: Pattern::all(), limit: None }), vec!["admin"]),
+        (
+            write(Command::StartJob(job())),
+            vec!["deploy:shop", "read:@table/t/*", "write:@table/t/*"],
+        ),
+        (
+            write(Command::CancelJob { id: 1, spec: job() }),
+            vec!["deploy:shop", "read:@table/t/*", "write:@table/t/*"],
+        ),
+        (write(Command::AdvanceJob(Box::default())), vec!["admin"]),
         (write(Command::Unpause), vec!["admin"]),
         (write(Command::Tick), vec!["admin"]),
         (write(Command::Verify), vec!["admin"]),
@@ -380,4 +389,11 @@ proptest! {
                 around is {around}");
         }
     }
+}
+
+fn job() -> Box<JobSpec> {
+    let component = ComponentHash::of(b"");
+    let task =
+        JobTask::Deploy { alias: name("shop"), component, canary: None, allow: Default::default() };
+    Box::new(JobSpec { task, tables: vec!["t".into()] })
 }

@@ -15,6 +15,7 @@ use aspen_core::key::{INTERNAL_KEY_MESSAGE, Key, KeyRange, Pattern, is_internal}
 use aspen_core::placement::ShardRouter;
 use aspen_core::view::View;
 use aspen_tables::descriptor::Descriptor;
+use aspen_tables::scans::Scans;
 
 use super::call_stop::CallStop;
 use super::declared_table::DeclaredTable;
@@ -65,6 +66,7 @@ pub(crate) struct CallData {
     pub tables: Option<Arc<[DeclaredTable]>>,
     /// The descriptors that the call has read, each with its position in `tables` and its shard.
     pub descriptors: Vec<((usize, ShardId), Arc<Descriptor>)>,
+    pub scans: Scans,
 }
 
 impl CallData {
@@ -93,6 +95,7 @@ impl CallData {
             manifest,
             tables: None,
             descriptors: vec![],
+            scans: Scans::default(),
         }
     }
 

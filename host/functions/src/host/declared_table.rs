@@ -8,7 +8,7 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::key::Value;
 use aspen_core::sync::Mutex;
 use aspen_tables::TableError;
-use aspen_tables::descriptor::Descriptor;
+use aspen_tables::descriptor::{Descriptor, TableState};
 use aspen_tables::schema::Schema;
 
 /// A table of a compiled component.
@@ -33,6 +33,9 @@ impl DeclaredTable {
         descriptor.admit(&self.schema)?;
         if is_injected(Bug::DeclaredIndexes) {
             descriptor.indexes.retain(|it| self.schema.indexes.contains(&it.index));
+        }
+        if is_injected(Bug::UnpausedSwitch) && descriptor.state == TableState::Draining {
+            descriptor.state = TableState::Copying;
         }
         let descriptor = Arc::new(descriptor);
         *cache() = Some((stored, descriptor.clone()));

@@ -229,9 +229,10 @@ fn set_timer(mut ctx: Ctx<'_>, args: TimerArgs) -> wasmtime::Result<()> {
     let name = host.key(name.as_le_slice(&ctx))?;
     let function = function.to_str(&ctx)?;
     let call = metered_call(&host.manifest, name, &function, args.as_le_slice(&ctx), &mut fuel)?;
+    let parameters = host.manifest.function(&call.function).map(|it| it.parameters_hash());
     let new = NewTimer { call, first: FirstRun::At(Timestamp::new(at_ms)), every_ms };
     let timer = Timer::new(new, host.caller, Timestamp::new(host.time_ms)).map_err(invalid)?;
-    if let WriteOp::Set { key, value, .. } = timer.to_write() {
+    if let WriteOp::Set { key, value, .. } = (Timer { parameters, ..timer }).to_write() {
         ctx.data_mut().overlay.put(key, value)?;
     }
     ctx.set_fuel(fuel)

@@ -10,6 +10,7 @@ use aspen_core::function::GuestFault;
 use aspen_core::ids::{LeaseId, Revision};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::{TXN_BYTES_MAX, TXN_OPS_MAX};
+use aspen_core::placement::is_change_marker;
 use aspen_core::transaction::{Expiry, WriteOp};
 use aspen_core::view::{HostError, Record, View};
 
@@ -25,13 +26,15 @@ pub(crate) struct Overlay {
     /// The TTLs of written keys, in milliseconds.
     ttls: BTreeMap<Key, u64>,
     bytes: usize,
+    /// The number of change markers, which have a limit of their own.
+    markers: usize,
     revision: Revision,
 }
 
 impl Overlay {
     /// Creates an empty overlay whose writes get `revision`.
     pub(super) fn new(revision: Revision) -> Self {
-        Self { writes: BTreeMap::new(), ttls: BTreeMap::new(), bytes: 0, revision }
+        Self { writes: BTreeMap::new(), ttls: BTreeMap::new(), bytes: 0, markers: 0, revision }
     }
 
     /// Returns the record of a key as the call sees it.
@@ -78,9 +81,13 @@ impl Overlay {
         self.bytes += size(&key, &value);
         if let Some(replaced) = self.writes.get(&key) {
             self.bytes -= size(&key, replaced);
+        } else if is_change_marker(key.as_bytes()) {
+            self.markers += 1;
         }
         self.writes.insert(key, value);
-        if self.writes.len() > TXN_OPS_MAX || self.bytes > TXN_BYTES_MAX {
+        if self.markers.max(self.writes.len() - self.markers) > TXN_OPS_MAX
+            || self.bytes > TXN_BYTES_MAX
+        {
             return Err(GuestFault::TooManyWrites.into());
         }
         Ok(())
@@ -107,6 +114,7 @@ impl Overlay {
             None => WriteOp::Delete { key },
         };
         self.bytes = 0;
+        self.markers = 0;
         std::mem::take(&mut self.writes).into_iter().map(write).collect()
     }
 }

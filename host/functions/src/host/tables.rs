@@ -83,8 +83,16 @@ pub(super) fn execute(
     };
     let table = &tables[position];
     let input = input.as_le_slice(&ctx).to_vec();
+    let mut scans = std::mem::take(&mut ctx.data_mut().scans);
     let mut store = Access { call: ctx.data_mut(), fuel: &mut fuel, table, position };
-    let result = guest::execute(&mut store, &table.schema, OPERATIONS[operation as usize], &input);
+    let result = guest::execute(
+        &mut store,
+        &mut scans,
+        &table.schema,
+        OPERATIONS[operation as usize],
+        &input,
+    );
+    ctx.data_mut().scans = scans;
     let result = deliver(result, &mut fuel);
     ctx.set_fuel(fuel.0)?;
     Ok((result?,))
@@ -206,7 +214,7 @@ impl CallStore for Access<'_> {
     fn descriptor(&mut self, key: &[u8]) -> Result<Arc<Descriptor>, CallStop> {
         let table = self.read_descriptor(self.shard(key))?;
         // This runs once per row. It covers defaults and the keys of unchanged index entries.
-        let indexed = table.maintained().map(|it| it.index.fields.len() + table.key.len());
+        let indexed = table.indexes.iter().map(|it| it.index.fields.len() + table.key.len());
         let values = table.fields.len() + 2 * indexed.sum::<usize>();
         self.fuel.charge(TABLE_VALUE_FUEL * values as u64, 0).map(|()| table)
     }

@@ -48,7 +48,11 @@ pub async fn before(
     match request {
         Request::Write { shard, command, .. } => {
             local_leader(node, *shard)?;
-            check_signature(access, command).await?;
+            // The signature was checked when the component was staged. A job that has switched
+            // its tables must be able to finish, even if the publisher has been removed since.
+            if sender.client.is_some() || !command.activates_staged() {
+                check_signature(access, command).await?;
+            }
         }
         Request::SwitchProfile { shard, .. } => drop(local_leader(node, *shard)?),
         _ if let Some(change) = placement_change(request) => {

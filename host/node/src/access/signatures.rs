@@ -23,7 +23,7 @@ pub async fn add_signature(
     access: &AccessControl,
     request: AddSignature,
 ) -> Result<(), ErrorReply> {
-    let name = &request.name;
+    let name = &request.name.base();
     let signature = &*request.signature;
     let Signature { component, publisher, bytes } = signature;
     let message = Signature::message(name, *component);
@@ -56,6 +56,7 @@ pub async fn check_signature(access: &AccessControl, command: &Command) -> Resul
         | Command::Canary { name, canary: Some((component, _)), .. } => (name, *component),
         _ => return Ok(()),
     };
+    let name = &name.base();
     if !requires_signature(access, name) {
         return Ok(());
     }

@@ -9,6 +9,7 @@ use aspen_core::codec::decode;
 use aspen_core::entry::{Outcome, OutcomeKind};
 use aspen_core::function::FunctionStatistics;
 use aspen_core::ids::{ComponentHash, Name, ShardId};
+use aspen_core::state::TimerHealth;
 use aspen_protocol::{
     ClientUsage, ErrorReply, NodeActivity, NodeMetrics, Request, RequestKind, Response,
 };
@@ -57,10 +58,18 @@ fn activity(node: &LocalNode) -> NodeActivity {
         let (flushes, snapshots) = replica.reader.flush_and_snapshot_times();
         activity.flushes.add(&flushes);
         activity.snapshots.add(&snapshots);
+        if node.leads(replica.id)
+            && let Ok(timers) =
+                replica.reader.read(|view, _| TimerHealth::read(view, replica.now()))
+        {
+            activity.timers.failed += timers.failed;
+            activity.timers.overdue_ms = activity.timers.overdue_ms.max(timers.overdue_ms);
+        }
         for (member, lag) in replica.member_lag() {
             *peer_lag.entry(member).or_default() += lag;
         }
     }
+    activity.jobs = crate::jobs::health(node).unwrap_or_default();
     peer_lag.remove(&node.id());
     NodeActivity { peer_lag: peer_lag.into_iter().collect(), ..activity }
 }

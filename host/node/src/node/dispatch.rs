@@ -17,7 +17,7 @@ use crate::live::LiveQueries;
 use crate::monitoring::{RequestRecorder, Waits};
 use crate::reads::WatchLag;
 use crate::replication::{LocalNode, start_verification, synced_leader, verification};
-use crate::{access, functions, monitoring, placement, reads, writes};
+use crate::{access, functions, jobs, monitoring, placement, reads, writes};
 
 /// The state of every feature. A handler receives only the parts that it uses.
 pub struct Features {
@@ -117,6 +117,7 @@ async fn dispatch_one(
         CallLog(it, reply) => reply(functions::call_log(node, it).await?),
         Statistics(it, reply) => reply(functions::statistics(node, it.shard).await?),
         Timers(it, reply) => reply(functions::timers(node, it).await?),
+        Jobs(it, reply) => reply(jobs::list(node, it.shard).await?),
         SwitchProfile(it, reply) => reply(functions::switch_profile(node, it).await?),
         Place(it, reply) => reply(Box::pin(placement::place(node, sender.invited(), it)).await?),
         Join(it, reply) => reply(Box::pin(placement::join(node, sender.invited(), it)).await?),

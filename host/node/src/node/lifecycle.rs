@@ -132,6 +132,9 @@ impl ShardedRaftNode {
             return Err(error);
         }
         spawn_tasks(&node.features, &timing, heartbeat);
+        node.local()
+            .tasks()
+            .spawn(crate::jobs::run(Arc::downgrade(node.local()), node.connector()));
         tracing::info!(
             version = env!("CARGO_PKG_VERSION"),
             cache_bytes,

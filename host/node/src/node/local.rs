@@ -26,19 +26,28 @@ impl ShardedRaftNode {
     /// Returns an in-process client for this node's cluster, creating it on first use. This node or
     /// another running node must have the placement map.
     pub async fn client(&self) -> Result<Client, Error> {
-        let make = async {
-            let opener = self.local().opener();
-            let own = opener.identity.address;
-            let transport = opener.transport.clone();
-            let node = Arc::downgrade(&self.features);
-            let looks = AtomicU64::new(0);
-            let local =
-                LocalTransport { own, node, supervisor: self.supervisor.clone(), transport, looks };
+        self.own_client.get_or_try_init(self.connector()).await.cloned()
+    }
+
+    /// Returns a function that creates in-process clients. It does not keep the node alive.
+    pub(super) fn connector(&self) -> impl Fn() -> BoxFuture<Result<Client, Error>> + use<> {
+        let node = Arc::downgrade(&self.features);
+        let supervisor = self.supervisor.clone();
+        let opener = self.local().opener();
+        let own = opener.identity.address;
+        let transport = opener.transport.clone();
+        move || {
+            let local = LocalTransport {
+                own,
+                node: node.clone(),
+                supervisor: supervisor.clone(),
+                transport: transport.clone(),
+                looks: AtomicU64::new(0),
+            };
             // The client discovers peers from this node, and prefers it for requests that any node
             // can serve.
-            Client::with_transport(Arc::new(local), vec![own], Options::default()).await
-        };
-        self.own_client.get_or_try_init(|| make).await.cloned()
+            Box::pin(Client::with_transport(Arc::new(local), vec![own], Options::default()))
+        }
     }
 
     /// Serves an encoded client request with the node's own key.

@@ -107,7 +107,7 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         None => &Grant::admin(),
     };
     // A request with an idempotency key is never part of a larger batch.
-    let claim = take_claim(&mut requests[0].0, client);
+    let claim = take_claim(&features.access, &mut requests[0].0, client);
     let first = &requests[0].0;
     let mut batch = Batch {
         features,

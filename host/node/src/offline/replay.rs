@@ -8,12 +8,13 @@
 use std::ops::Range;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{io, thread};
 
 use aspen_core::apply::{AppliedEntry, ReadTrace};
 use aspen_core::codec::decode;
 use aspen_core::entry::{DryRun, Entry, Outcome};
-use aspen_core::function::{Call, CallInput, CallResult, Functions};
+use aspen_core::function::{Call, CallInput, CallResult, Functions, Manifest};
 use aspen_core::ids::{Caller, ComponentHash, Fuel, ProfileId, ShardId};
 use aspen_core::placement::ShardRouter;
 use aspen_core::sync::Mutex;
@@ -192,6 +193,14 @@ impl Functions for Recorder {
         let call = (input.component, did, result.fuel);
         *self.call.lock() = Some(call);
         Ok(result)
+    }
+
+    fn manifest(
+        &self,
+        view: &dyn View,
+        component: &ComponentHash,
+    ) -> Result<Option<Arc<Manifest>>, HostError> {
+        self.functions.manifest(view, component)
     }
 
     fn runs(&self, profile: ProfileId) -> bool {

@@ -113,7 +113,9 @@ impl Diff<'_> {
             let was = self.old.0.signature(old).directives();
             self.lines.insert(format!("{location} is no longer routed by {was}"));
         }
-        if old.params.len() == new.params.len() {
+        if old.params.len() == new.params.len()
+            && !self.new.0.signature(new).reorders(&self.old.0.signature(old))
+        {
             for (old, new) in old.params.iter().zip(&new.params) {
                 let location = format!("{location}: parameter {}", new.wit);
                 self.shape(&location, old.shape.as_ref(), new.shape.as_ref());

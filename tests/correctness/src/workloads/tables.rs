@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use aspen_client::Client;
-use aspen_tables::descriptor::IndexState;
 use aspen_tables::guest::Operation;
 use aspen_tables::value::Value;
 use aspen_tests::tables::{INDEXES, ITEM, audit, component, execute, key, row, schema};
@@ -17,11 +16,6 @@ const WRITES_PER_AUDIT: u64 = 8;
 
 pub async fn prepare(client: &Client) -> Result<()> {
     client.functions().upload(ITEM, component(&schema(1, &INDEXES))).await?;
-    let indexes = client.tables().describe(ITEM).await?.indexes;
-    // The audit skips indexes that are not readable.
-    if indexes.iter().filter(|it| it.state == IndexState::Readable).count() != INDEXES.len() {
-        return Err(format!("the table's indexes are not readable: {indexes:?}").into());
-    }
     Ok(())
 }
 

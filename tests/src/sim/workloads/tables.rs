@@ -1,8 +1,9 @@
 //! Functions write a table while its schema changes.
 //!
 //! One client uploads components with various indexes, sets canaries, drops indexes and migrates
-//! the rows, and abandons some of these changes halfway. Another client resumes them concurrently.
-//! Every readable index must match the rows in every snapshot, and no write may be lost.
+//! the rows, and abandons some of these changes halfway. Some of them violate a unique index, and
+//! another client cancels some. In every snapshot, the indexes of every shard's schema must match
+//! the rows and have no duplicates. No write may be lost, and every job must finish.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -56,7 +57,7 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let mut clients = vec![
         site.client(|worker| deploy(worker, first)),
         site.client(|worker| async move {
-            join(observe(worker.clone(), &second), resume(worker, &second)).await;
+            join(observe(worker.clone(), &second), interfere(worker, &second)).await;
         }),
     ];
     for first in (0..WRITERS).map(|writer| writer * ROWS) {
@@ -68,7 +69,11 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     }
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            upload(&client, 2, without_unique()).await;
+            finish_jobs(&client).await;
+            let version = retry_until_ok(|| client.tables().describe(ITEM)).await.version;
+            // The active component must match the table.
+            retry_until_ok(|| execute(&client, 0, Operation::Get, key(0))).await;
+            upload(&client, version + 1, without_unique()).await;
             let mut stored = retry_until_ok(|| audit(&client)).await;
             for (id, expected) in rows.try_iter() {
                 let row = stored.remove(&id);
@@ -94,6 +99,12 @@ async fn upload(client: &Client, version: u32, indexes: &[&str]) {
     retry_until_ok(|| client.functions().upload(ITEM, component.clone())).await;
 }
 
+async fn finish_jobs(client: &Client) {
+    while retry_until_ok(|| client.tables().jobs()).await.iter().any(|job| job.is_running()) {
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
 async fn deploy(worker: Worker, progress: Arc<Progress>) {
     let (client, functions) = (&worker.client, worker.client.functions());
     sleep(Duration::from_millis(500)).await;
@@ -105,13 +116,17 @@ async fn deploy(worker: Worker, progress: Arc<Progress>) {
         upload(client, 1, &some_of(&INDEXES)).await;
     }
     progress.is_permanent.store(true, Relaxed);
-    let (migration, mut step) = (random_range(0..CHANGES), 0);
+    let mut step = 0;
     while worker.continues().await || step < CHANGES {
-        let indexes = some_of(if step == migration { without_unique() } else { &INDEXES });
-        let next = component(&schema(if step < migration { 1 } else { 2 }, &indexes));
-        if step == migration {
+        if random_bool(0.8) {
+            finish_jobs(client).await;
+        }
+        let version = retry_until_ok(|| client.tables().describe(ITEM)).await.version;
+        let indexes = some_of(&INDEXES);
+        let next = component(&schema(version, &indexes));
+        if random_bool(0.4) {
+            let next = component(&schema(version + 1, &indexes));
             attempt(&worker, "migrate", functions.upload(ITEM, next)).await;
-            upload(client, 2, &indexes).await;
         } else if random_bool(0.25) {
             for index in indexes {
                 attempt(&worker, "drop index", client.tables().drop_index(ITEM, index)).await;
@@ -161,10 +176,16 @@ async fn observe(worker: Worker, progress: &Progress) {
     }
 }
 
-async fn resume(worker: Worker, progress: &Progress) {
+async fn interfere(worker: Worker, progress: &Progress) {
     while progress.continues(&worker).await {
         sleep(Duration::from_millis(random_range(0..1_500))).await;
-        attempt(&worker, "resume", worker.client.tables().resume(ITEM)).await;
+        let tables = worker.client.tables();
+        if progress.is_permanent.load(Relaxed)
+            && random_bool(0.1)
+            && let Some(job) = tables.jobs().await.unwrap_or_default().pop()
+        {
+            attempt(&worker, "cancel", tables.cancel(job.id)).await;
+        }
         let id = random_range(0..WRITERS * ROWS);
         let found = execute(&worker.client, id, Operation::Scan, scan("by_code", vec![id.into()]));
         report(&worker, "lookup", &found.await);

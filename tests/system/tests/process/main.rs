@@ -41,6 +41,7 @@ mod service;
 mod session;
 mod status;
 mod tables;
+mod migrations;
 mod testing;
 mod text;
 mod top;

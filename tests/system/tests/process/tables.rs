@@ -3,8 +3,6 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
-use aspen_client::ShardId;
-use aspen_core::placement::descriptor_key;
 use aspen_tables::component::append_schemas;
 use aspen_tests::guests::component;
 use serde_json::{Value as Json, json};
@@ -15,12 +13,12 @@ use crate::txn::Node;
 const ADA: &str = r#"{"directory":"d","id":1,"name":"Ada","email":"a@x","city":"Rome"}"#;
 const ADA_KEY: &str = r"@table/account/row/{d}\x15\x01";
 
-fn write(node: &Node, name: &str, contents: impl AsRef<[u8]>) -> String {
+pub fn write(node: &Node, name: &str, contents: impl AsRef<[u8]>) -> String {
     std::fs::write(node.file(name), contents).unwrap();
     node.file(name)
 }
 
-fn json(node: &Node, line: &str) -> Json {
+pub fn json(node: &Node, line: &str) -> Json {
     node.does(&format!("{line} --json")).parse().unwrap()
 }
 
@@ -45,14 +43,6 @@ fn upload_users(node: &Node) {
 fn ids(node: &Node, arguments: &str) -> Vec<Json> {
     let rows = node.does(&format!("table scan item {arguments}"));
     rows.lines().map(|row| row.parse::<Json>().unwrap()["id"].take()).collect()
-}
-
-/// Stores the next descriptor of `item` on shard 0 only, as an interrupted client would leave it.
-fn begin_change(node: &Node, change: impl Fn(&mut Json)) {
-    let mut table = json(node, "table describe item");
-    table["epoch"] = json!(table["epoch"].as_u64().unwrap() + 1);
-    change(&mut table);
-    node.does(&format!("put {} {table} --force", descriptor_key("item", ShardId::new(0)).unwrap()));
 }
 
 #[test]
@@ -88,7 +78,7 @@ fn process_deployments_print_their_plans_and_build_indexes() {
         assert!(node.does(&line).starts_with("table item: build sum total () of value\n"));
     }
     scans_select_rows(&node);
-    unfinished_changes_are_shown_and_resumed(&node);
+    dropped_table_has_a_history(&node);
 }
 
 fn scans_select_rows(node: &Node) {
@@ -105,35 +95,19 @@ fn scans_select_rows(node: &Node) {
     node.fails("table scan itme", 4, "did you mean item?");
 }
 
-fn unfinished_changes_are_shown_and_resumed(node: &Node) {
-    begin_change(node, |table| {
-        let index = json!({"name": "size", "kind": "count", "fields": []});
-        let index = json!({"index": index, "since": table["epoch"], "state": "building"});
-        table["indexes"].as_array_mut().unwrap().push(index);
-    });
-    assert!(node.does("table list").ends_with("building size"));
-    node.fails("table scan item a --index size", 1, "is being built");
-    node.does("table resume item");
-    assert_eq!(node.does("table scan item a --index size"), r#"{"count":300}"#);
-
+fn dropped_table_has_a_history(node: &Node) {
     let rows = node.does("table export item");
-    let time = node.with_client(async |it| it.transaction().put("k", "v").commit().await);
-    let time = aspen::print::exact_time(time.unwrap().time);
-    begin_change(node, |table| {
-        table["migration"] = json!({
-            "previous_since": 1, "fields": table["fields"], "alias": "shop", "output": [],
-            "function": {"fields": [], "export": "aspen-migrate"},
-        });
-    });
-    let (code, output, errors) = node.run(&["table", "export", "item"]);
-    assert!(code == 1 && errors.contains("during a migration"), "{errors}");
-    node.fails(&format!("table import item {}", write(node, "part", output)), 2, "is incomplete");
-    node.fails("table drop item", 2, "--yes");
-    assert!(node.does("table list").ends_with("migrating rows"));
+    let time = now(node);
+    node.fails("table drop item", 2, "used by shop; pass --yes");
     node.does("table drop item --yes");
     assert_eq!(node.does("table list") + &node.does("scan @table/item/row/"), "");
     assert_eq!(node.does(&format!("table export item --at {time}")), rows);
     assert_eq!(ids(node, &format!("b --index by_value --at {time}")), [7, 8]);
+}
+
+pub fn now(node: &Node) -> String {
+    let time = node.with_client(async |it| it.transaction().put("k", "v").commit().await);
+    aspen::print::exact_time(time.unwrap().time)
 }
 
 #[test]
@@ -147,7 +121,9 @@ fn process_table_export_and_import_preserve_every_value() {
         (variant, r#"null|"null"|{"some":[-9223372036854775808,null]}"#),
     ] {
         node.does(&upload(&node, ty, json!([])));
-        let row = |(at, value)| format!(r#"{{"shop":"{at}","id":{},"value":{value}}}"#, u64::MAX);
+        let row = |(at, value)| {
+            format!(r#"{{"shop":"{at}","id":{},"value":{value},"$version":1}}"#, u64::MAX)
+        };
         let rows = Vec::from_iter(values.split('|').enumerate().map(row)).join("\n");
         node.does(&format!("table import item {}", write(&node, "rows.jsonl", &rows)));
         let csv = write(&node, "rows.csv", node.does("table export item --csv"));
@@ -239,14 +215,15 @@ fn process_tables_work_after_a_restore_or_import_with_another_shard_count() {
         format!("table import account {file}")
     };
     node.does(&accounts(1));
-    let (backup, rows) = (node.file("backup"), node.does("table export account"));
+    let (backup, rows) = (node.file("backup"), node.warns("table export account", "sequences"));
     node.does(&format!("backup {backup} --rate max"));
-    let (imported, keys) = (Node::start(4), write(&node, "keys", node.does("data export")));
+    let (imported, keys) =
+        (Node::start(4), write(&node, "keys", node.warns("data export", "components of users")));
     imported.fails(&format!("data import {keys}"), 2, "--force");
     imported.does(&format!("data import {keys} --force"));
     let [fewer, more] = [1, 4].map(|shards| Node::restore(&format!("{backup} --shards {shards}")));
     for copy in [&imported, &fewer, &more] {
-        assert_eq!(copy.does("table export account"), rows);
+        assert_eq!(copy.warns("table export account", "sequences"), rows);
         // These rows are on every shard, so each needs its descriptor.
         copy.does(&accounts(2));
         assert_eq!(copy.does("table check account"), "65 rows, 130 index entries, no problems");

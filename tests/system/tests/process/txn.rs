@@ -83,6 +83,13 @@ impl Node {
         self.ok(&line.split(' ').collect::<Vec<_>>())
     }
 
+    /// Runs a command that succeeds with a warning, and returns its output.
+    pub fn warns(&self, line: &str, words: &str) -> String {
+        let reported = self.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(reported.0 == 0 && reported.2.contains(words), "{line}: {reported:?}");
+        reported.1
+    }
+
     /// Runs a command line that must exit with `code` and print `words`.
     pub fn fails(&self, line: &str, code: i32, words: &str) {
         let reported = self.run(&line.split(' ').collect::<Vec<_>>());

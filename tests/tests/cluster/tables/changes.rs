@@ -1,15 +1,23 @@
 //! Schema changes that run under load, fail, or are refused.
 
 use std::cell::Cell;
+use std::fmt::Debug;
 
-use aspen_client::tables::Type;
-use aspen_client::{Client, ComponentHash, ErrorKind, ShardId};
-use aspen_core::placement::descriptor_key;
-use aspen_tables::guest::Operation::{Delete, Get, Upsert};
-use aspen_tests::tables::{INDEXES, ITEM, audit, component, execute, key, row, schema};
-use futures::future::{join, join_all};
+use aspen_client::tables::{Descriptor, ImportMode, Query, Schema, Type};
+use aspen_client::{Client, ComponentHash, ErrorKind, ReadAt};
+use aspen_core::placement::is_descriptor_key;
+use aspen_node::Timing;
+use aspen_tables::component::append_schemas;
+use aspen_tables::guest::Operation::{Delete, Get, Scan, Upsert};
+use aspen_tables::value::Value;
+use aspen_tests::cluster::Cluster;
+use aspen_tests::tables::{
+    INDEXES, ITEM, audit, component, execute, key, release_jobs, row, scan, schema, shop,
+    stall_jobs, stalled_job,
+};
+use futures::future::{join, join_all, try_join_all};
 
-use super::{assert_fails, start, stored, upload};
+use super::{assert_fails, named, start, stored, upload};
 
 async fn active(client: &Client) -> ComponentHash {
     client.functions().describe(ITEM).await.unwrap().component
@@ -25,6 +33,8 @@ async fn indexes_are_built_and_rows_migrated_under_continuous_cross_shard_calls(
             round += 1;
             let row = row(id, &format!("color {id}"), Some(64 + 2 * id + round % 2), round);
             execute(client, id, Upsert, row.clone()).await.unwrap();
+            let duplicate = execute(client, id, Upsert, self::row(id, "red", Some(9), 1)).await;
+            assert_fails(duplicate, ErrorKind::FunctionError, "unique index by_code");
             if is_done.get() {
                 return (id, row);
             }
@@ -38,11 +48,19 @@ async fn indexes_are_built_and_rows_migrated_under_continuous_cross_shard_calls(
         }
         is_done.set(true);
     };
-    let (written, ()) = join(join_all((0..6).map(write)), deploy).await;
+    let read = async {
+        while !is_done.get() {
+            let page =
+                client.tables().scan(ITEM, &Query::rows(["s7".into()]), ReadAt::Latest).await;
+            let versions: Vec<_> = page.unwrap().rows.iter().map(|row| row.version).collect();
+            assert!(versions == [1; 62] || versions == [2; 62], "{versions:?}");
+        }
+    };
+    let (written, _) = join(join_all((0..6).map(write)), join(deploy, read)).await;
     let rows = audit(client).await.unwrap();
     written.iter().for_each(|(id, row)| assert_eq!(&rows[id], row));
     let table = client.tables().describe(ITEM).await.unwrap();
-    assert!(table.version == 2 && INDEXES.iter().all(|name| table.readable(name).is_ok()));
+    assert!(table.version == 2 && INDEXES.iter().all(|name| table.index(name).is_ok()));
     cluster.stop().await;
 }
 
@@ -70,14 +88,14 @@ async fn incompatible_uploads_canaries_and_rollbacks_are_refused() {
     let (functions, old) = (client.functions(), active(&client).await);
     let refused = |result, text| assert_fails::<()>(result, ErrorKind::FailedPrecondition, text);
     let [mut retyped, mut rekeyed, mut reindexed] = [(); 3].map(|()| schema(1, &INDEXES));
-    retyped.fields[4].ty = Type::S64;
+    retyped.fields[4].ty = Type::S32;
     rekeyed.key.push("color".into());
     reindexed.indexes[0].global = true;
     let mut unmigrated = schema(2, &[]);
     unmigrated.previous = None;
     let before = stored(&client, "").await;
     for (schema, text) in [
-        (retyped, "`price: u32` becomes `price: s64`"),
+        (retyped, "`price: u32` becomes `price: s32`"),
         (rekeyed, "primary key"),
         (reindexed, "another name"),
         (unmigrated, "need a migration function"),
@@ -85,7 +103,7 @@ async fn incompatible_uploads_canaries_and_rollbacks_are_refused() {
     ] {
         refused(upload(&client, &schema).await.map(drop), text);
     }
-    let new = functions.without_schema_changes().upload("next", component(&schema(2, &[]))).await;
+    let new = functions.unchecked().upload("next", component(&schema(2, &[]))).await;
     let new = new.unwrap();
     refused(functions.canary(ITEM, Some((new, 50))).await, "a canary cannot migrate");
     assert_eq!((active(&client).await, stored(&client, "").await), (old, before));
@@ -94,73 +112,155 @@ async fn incompatible_uploads_canaries_and_rollbacks_are_refused() {
     functions.set_alias(ITEM, new).await.unwrap();
     refused(functions.set_alias(ITEM, old).await, "cannot read rows of version 2");
     refused(functions.canary(ITEM, Some((old, 50))).await, "cannot read rows of version 2");
-    functions.without_schema_changes().set_alias(ITEM, old).await.unwrap();
+    functions.unchecked().set_alias(ITEM, old).await.unwrap();
     assert_fails(execute(&client, 1, Get, key(1)).await, ErrorKind::FunctionFault, "version 2");
     cluster.stop().await;
 }
 
-#[tokio::test]
-async fn failed_migration_is_finished_by_another_upload() {
-    let (cluster, client) = start(&INDEXES, 8).await;
-    let mut broken = schema(2, &INDEXES);
-    broken.previous.as_mut().unwrap().export = "aspen-migrate-broken".into();
-    let error = upload(&client, &broken).await.unwrap_err().to_string();
-    for text in ["the component is active", r#""id": 5}"#, "broken"] {
-        assert!(error.contains(text), "{error}");
+/// Returns everything that a deployment can change, apart from the revision of the descriptor.
+async fn footprint(client: &Client) -> impl PartialEq + Debug + use<> {
+    let mut keys = stored(client, "").await;
+    keys.retain(|item| !is_descriptor_key(item.key.as_bytes()));
+    let tables = client.tables().list().await.unwrap().into_iter();
+    let tables: Vec<_> = tables.map(|table| Descriptor { revision: 0, ..table }).collect();
+    (keys, tables, client.functions().list().await.unwrap())
+}
+
+/// Starts a stalled deployment, and abandons it as a killed client would. Returns its job.
+async fn abandon(client: &Client, schema: &Schema) -> u64 {
+    stall_jobs(client).await;
+    tokio::select! {
+        result = upload(client, schema) => panic!("{result:?}"),
+        job = stalled_job(client) => job,
     }
-    let get = async || execute(&client, 1, Get, key(1)).await.unwrap().to_string();
-    assert_eq!(get().await, r#"[true,["s1",1,"red",1,1]]"#);
-    execute(&client, 2, Upsert, row(2, "blue", None, 9)).await.unwrap();
+}
+
+#[tokio::test]
+async fn failed_migration_names_its_rows_and_leaves_no_trace() {
+    let (cluster, client) = start(&INDEXES[..4], 8).await;
+    execute(&client, 5, Upsert, row(5, "red", Some(3), 70_000)).await.unwrap();
+    let before = footprint(&client).await;
+    let [mut broken, mut narrow] = [(); 2].map(|()| schema(2, &INDEXES[..4]));
+    broken.previous.as_mut().unwrap().export = "aspen-migrate-broken".into();
+    narrow.fields[4].ty = Type::U16;
+    for (next, text) in [(broken, "broken"), (narrow, "70000"), (schema(2, &INDEXES), "by_code")] {
+        // The component's other table must not be created either.
+        let mut component = component(&next).to_vec();
+        append_schemas(
+            &mut component,
+            &Schema { name: "other".into(), ..schema(1, &[]) }.to_json(),
+        );
+        let error = client.functions().upload(ITEM, component).await.unwrap_err().to_string();
+        assert!(error.contains(text) && error.contains(r#""id": 5}"#), "{error}");
+        assert_eq!(footprint(&client).await, before);
+    }
     let rows = audit(&client).await.unwrap();
-
-    // An upload that stops after the activation leaves a function with another order of fields.
-    broken.fields.swap(3, 4);
-    client.functions().without_schema_changes().upload(ITEM, component(&broken)).await.unwrap();
-    let resumed = client.tables().resume(ITEM).await;
-    assert_fails(resumed, ErrorKind::FailedPrecondition, "no longer has the migration function");
-
-    upload(&client, &schema(2, &INDEXES)).await.unwrap();
-    assert_eq!(get().await, r#"[false,["s1",1,"red",1,1]]"#);
+    upload(&client, &schema(2, &INDEXES[..4])).await.unwrap();
     assert_eq!(audit(&client).await.unwrap(), rows);
     cluster.stop().await;
 }
 
-/// Once a shard has finished a drop, it may receive the global index entries of a new table.
 #[tokio::test]
-async fn slow_drop_deletes_nothing_on_shards_that_have_finished_it() {
-    let (cluster, client) = start(&["by_code"], 16).await;
-    let dropping = client.tables().describe(ITEM).await.unwrap().drop_table().unwrap();
-    let (dropped, first) = (dropping.next_step().unwrap().1, ShardId::new(0));
-    for shard in client.router().all() {
-        let table = if shard == first { &dropping } else { &dropped };
-        client.forced().put(descriptor_key(ITEM, shard).unwrap(), table.encode()).await.unwrap();
+async fn canceled_migration_leaves_no_trace() {
+    let (cluster, client) = start(&INDEXES, 16).await;
+    let before = footprint(&client).await;
+    let job = abandon(&client, &schema(2, &INDEXES)).await;
+    assert_ne!(stored(&client, "new/").await, []);
+    for other in [
+        upload(&client, &schema(1, &[])).await.map(drop),
+        client.tables().drop_table(ITEM).await,
+        client.functions().remove_alias(ITEM).await.map(drop),
+    ] {
+        assert_fails(other, ErrorKind::FailedPrecondition, "aspen table cancel 2");
     }
-    let mut entries = stored(&client, "index/").await;
-    entries.retain(|entry| client.router().shard(entry.key.as_bytes()) != first);
-    client.tables().resume(ITEM).await.unwrap();
-    assert!(!entries.is_empty() && stored(&client, "index/").await == entries);
+    client.tables().cancel(job).await.unwrap();
+    assert_fails(client.tables().wait(job).await, ErrorKind::FailedPrecondition, "was canceled");
+    assert_eq!(footprint(&client).await, before);
     cluster.stop().await;
 }
 
 #[tokio::test]
-async fn resume_reports_an_upload_that_stopped_before_its_migration() {
-    let (cluster, client) = start(&[], 4).await;
-    let next = schema(2, &[]);
-    client.functions().without_schema_changes().upload(ITEM, component(&next)).await.unwrap();
-    let resumed = client.tables().resume(ITEM).await;
-    assert_fails(resumed, ErrorKind::FailedPrecondition, "repeat the upload of item");
-    upload(&client, &next).await.unwrap();
-    client.tables().resume(ITEM).await.unwrap();
+async fn rows_written_during_a_migration_are_validated() {
+    let (cluster, client) = start(&["by_code"], 16).await;
+    let mut next = schema(2, &["by_code"]);
+    next.fields[4].ty = Type::U16;
+    // These two rows are copied before the job stalls.
+    let id = (0..8).find(|id| client.router().shard(shop(*id).as_bytes()).get() == 0).unwrap();
+    let write = |id, code, price| execute(&client, id, Upsert, row(id, "red", code, price));
+    let job = abandon(&client, &next).await;
+    assert_fails(write(id, Some(id + 8), 1).await, ErrorKind::FunctionError, "unique index");
+    write(id, Some(id), 70_000).await.unwrap();
+    release_jobs(&client).await;
+    assert_fails(client.tables().wait(job).await, ErrorKind::FailedPrecondition, "70000");
+
+    // Swapping unique values is not a violation.
+    write(id, Some(id), 1).await.unwrap();
+    let job = abandon(&client, &next).await;
+    for (id, code) in [(id, None), (id + 8, Some(id)), (id, Some(id + 8))] {
+        write(id, code, 1).await.unwrap();
+    }
+    let rows = audit(&client).await.unwrap();
+    release_jobs(&client).await;
+    let hash = upload(&client, &next).await.unwrap();
+    assert_eq!((active(&client).await, audit(&client).await.unwrap()), (hash, rows));
+    assert_eq!(client.tables().jobs().await.unwrap().pop().unwrap().id, job);
+    assert_fails(client.tables().cancel(job).await, ErrorKind::FailedPrecondition, "has switched");
     cluster.stop().await;
 }
 
 #[tokio::test]
-async fn corrected_migration_drops_the_index_that_it_could_not_build() {
-    let (cluster, client) = start(&[], 8).await;
-    execute(&client, 5, Upsert, row(5, "red", Some(3), 1)).await.unwrap();
-    upload(&client, &schema(2, &["by_code", "by_color"])).await.unwrap_err();
-    upload(&client, &schema(2, &["by_color"])).await.unwrap();
-    assert_eq!(audit(&client).await.unwrap().len(), 8);
-    assert_eq!(stored(&client, "index/").await.len(), 8);
+async fn migration_runs_on_one_shard_and_on_many() {
+    for shards in [1, 32] {
+        let cluster = Cluster::with_shards(1, shards, Timing::default()).await;
+        let client = cluster.client().await;
+        upload(&client, &schema(1, &[])).await.unwrap();
+        let rows = (0..200).map(|id| named(row(8 * id, &format!("c{id}"), None, id))).collect();
+        client.tables().import(ITEM, rows, ImportMode::Insert).await.unwrap();
+        // Instances of an application often deploy it at the same time.
+        let next = schema(2, &INDEXES);
+        try_join_all((0..3).map(|_| upload(&client, &next))).await.unwrap();
+        assert_eq!(audit(&client).await.unwrap().len(), 200);
+        assert_eq!(client.tables().describe(ITEM).await.unwrap().version, 2);
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn renaming_and_widening_keep_rows_and_ids() {
+    let cluster = Cluster::with_shards(1, 2, Timing::default()).await;
+    let client = cluster.client().await;
+    let colors = |names: &[&str]| Type::Enum(names.iter().map(|it| it.to_string()).collect());
+    let mut old = schema(1, &INDEXES);
+    old.fields[2].ty = colors(&["green", "red"]);
+    let first = upload(&client, &old).await.unwrap();
+    execute(&client, 1, Upsert, row(1, "red", None, 5)).await.unwrap();
+    let before = (stored(&client, "row/").await, stored(&client, "index/").await);
+
+    let mut new = Schema { version: 1, previous: None, ..schema(2, &INDEXES) };
+    new.fields[1].ty = Type::U64;
+    new.fields[2].ty = colors(&["blue", "green", "red"]);
+    new.fields[4].ty = Type::Option(Type::S64.into());
+    upload(&client, &new).await.unwrap();
+    assert_eq!((stored(&client, "row/").await, stored(&client, "index/").await), before);
+    let fields = client.tables().describe(ITEM).await.unwrap().fields;
+    assert_eq!((&*fields[4].name, fields[4].id), ("cents", Some(5)));
+    assert_eq!(fields[2].members, ["green", "red", "blue"]);
+    execute(&client, 2, Upsert, row(2, "blue", None, 6)).await.unwrap();
+    let mut range = scan("by_color", vec!["s1".into()]);
+    range[2] = Value::List(vec!["green".into(), true.into()]);
+    assert_fails(execute(&client, 1, Scan, range).await, ErrorKind::FunctionError, "no ranges");
+    new.fields[2].ty = colors(&["blue", "red"]);
+    assert_fails(upload(&client, &new).await, ErrorKind::FailedPrecondition, "declare version 2");
+
+    // Older code uses the rows that fit its types, and faults on the others.
+    client.functions().set_alias(ITEM, first).await.unwrap();
+    let get = |id| execute(&client, id, Get, key(id));
+    assert_eq!(get(1).await.unwrap().to_string(), r#"[false,["s1",1,"red",null,5]]"#);
+    assert_fails(get(2).await, ErrorKind::FunctionFault, "needs a newer component");
+    execute(&client, 1, Upsert, row(1, "green", None, 7)).await.unwrap();
+    let get = |id| client.tables().declared(&old).get(ITEM, key(id), ReadAt::Latest);
+    assert_eq!(get(1).await.unwrap().unwrap().fields.get("price"), Some(&7.into()));
+    assert_fails(get(2).await, ErrorKind::FailedPrecondition, "regenerate");
+    assert_eq!(audit(&client).await.unwrap().len(), 2);
     cluster.stop().await;
 }

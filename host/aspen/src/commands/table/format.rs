@@ -5,13 +5,14 @@
 
 use std::io::{BufRead, Read};
 
+use aspen_client::tables::{Descriptor, VERSION_FIELD, check_row_version};
 use aspen_tables::limits::ROW_BYTES_MAX;
 use aspen_tables::schema::{Field, field};
 use aspen_tables::types::Type;
 use aspen_tables::value::Value;
 use serde_json::Value as Json;
 
-use crate::commands::keys::INCOMPLETE_EXPORT;
+use crate::commands::export::INCOMPLETE_EXPORT;
 
 /// Maximum size of the text of a row. Escapes and decimal numbers expand a stored byte to at most
 /// eight characters.
@@ -37,6 +38,7 @@ pub struct Entry {
 /// Reads rows. Its errors end the input, unlike those in an [`Entry`].
 pub struct Reader<R> {
     input: R,
+    table: Descriptor,
     /// The table's fields; for CSV, those in the header, in order.
     fields: Vec<Field>,
     is_csv: bool,
@@ -59,13 +61,14 @@ enum State {
 
 impl<R: BufRead> Reader<R> {
     /// Starts reading. A CSV header must name each required field, and no field twice.
-    pub fn new(input: R, fields: Vec<Field>, is_csv: bool) -> Result<Self, String> {
-        let mut reader = Self { input, fields, is_csv, lines: 0, start: 0, text: vec![] };
+    pub fn new(input: R, table: Descriptor, is_csv: bool) -> Result<Self, String> {
+        let fields = with_version(&table);
+        let mut reader = Self { input, table, fields, is_csv, lines: 0, start: 0, text: vec![] };
         if is_csv {
             if !reader.start_record()? {
                 return Err("the header row is missing".into());
             }
-            let columns = reader.cells()?.and_then(|names| columns(&reader.fields, names));
+            let columns = reader.cells()?.and_then(|names| columns(&reader.table, names));
             reader.fields = columns.map_err(|reason| format!("header row: {reason}"))?;
         }
         Ok(reader)
@@ -77,9 +80,9 @@ impl<R: BufRead> Reader<R> {
             return Ok(None);
         }
         let row = if self.is_csv {
-            self.cells()?.and_then(|cells| parse_cells(&self.fields, cells))
+            self.cells()?.and_then(|cells| parse_cells(&self.table, &self.fields, cells))
         } else {
-            parse_json(&self.fields, self.text.trim_ascii_end())
+            parse_json(&self.table, &self.fields, self.text.trim_ascii_end())
         };
         Ok(Some(Entry { line: self.start, bytes: self.text.len(), row }))
     }
@@ -151,6 +154,13 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
+/// Returns a table's fields, followed by the version that exported rows carry.
+pub fn with_version(table: &Descriptor) -> Vec<Field> {
+    let version =
+        Field { default: Some(table.version.into()), ..Field::new(VERSION_FIELD, Type::U32) };
+    table.fields.iter().cloned().chain([version]).collect()
+}
+
 /// Returns the header line of a CSV file.
 pub fn csv_header(fields: &[Field]) -> String {
     Vec::from_iter(fields.iter().map(|field| &*field.name)).join(",") + "\n"
@@ -174,11 +184,12 @@ pub fn csv_row(fields: &[Field], row: &Value) -> String {
     Vec::from_iter(fields.iter().map(cell)).join(",") + "\n"
 }
 
-fn columns(fields: &[Field], names: Cells) -> Result<Vec<Field>, String> {
+fn columns(table: &Descriptor, names: Cells) -> Result<Vec<Field>, String> {
+    let fields = &with_version(table);
     let mut columns = vec![];
     for name in names {
         let column = field(fields, &name.unwrap_or_default()).map_err(|error| {
-            format!("{error}; the fields are {}", csv_header(fields).trim_end())
+            format!("{error}; the fields are {}", csv_header(&table.fields).trim_end())
         })?;
         if columns.contains(column) {
             return Err(format!("duplicate field {}", column.name));
@@ -191,9 +202,15 @@ fn columns(fields: &[Field], names: Cells) -> Result<Vec<Field>, String> {
     }
 }
 
-fn parse_cells(columns: &[Field], cells: Cells) -> Parsed {
+fn parse_cells(table: &Descriptor, columns: &[Field], cells: Cells) -> Parsed {
     if cells.len() != columns.len() {
         return Err(format!("expected {} cells, found {}", columns.len(), cells.len()));
+    }
+    // The version explains any other mismatch, so it is checked first.
+    if let Some((_, Some(version))) =
+        columns.iter().zip(&cells).find(|it| it.0.name == VERSION_FIELD)
+    {
+        check_row_version(table, &Type::U32.parse_text(version)?)?;
     }
     let parse = |(column, cell): (&Field, Option<String>)| {
         let Field { name, ty, .. } = column;
@@ -210,11 +227,14 @@ fn parse_cells(columns: &[Field], cells: Cells) -> Parsed {
     columns.iter().zip(cells).map(parse).collect()
 }
 
-fn parse_json(fields: &[Field], line: &[u8]) -> Parsed {
+fn parse_json(table: &Descriptor, fields: &[Field], line: &[u8]) -> Parsed {
     let invalid = |error: serde_json::Error| format!("invalid JSON at column {}", error.column());
     let Json::Object(entries) = serde_json::from_slice(line).map_err(invalid)? else {
         return Err("expected a JSON object".into());
     };
+    if let Some(version) = entries.get(VERSION_FIELD) {
+        check_row_version(table, &Type::U32.parse_json(version)?)?;
+    }
     let parse = |(name, json): (String, Json)| {
         let value = field(fields, &name)?.ty.parse_json(&json).map_err(|it| it.within(&name))?;
         Ok((name, value))

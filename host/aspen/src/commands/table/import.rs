@@ -3,10 +3,11 @@
 //! Guarantees that each row is either written with its index entries or reported with its line
 //! number. Out of scope: atomicity across rows.
 
+use std::collections::BTreeSet;
 use std::io::BufRead;
 use std::path::PathBuf;
 
-use aspen_client::tables::ImportMode;
+use aspen_client::tables::{Descriptor, ImportMode, VERSION_FIELD};
 use aspen_client::{Client, ReadAt};
 use clap::Args;
 use indicatif::ProgressBar;
@@ -22,7 +23,8 @@ use crate::print::{emit, print_json, progress_bar};
 
 const IMPORT_HELP: &str = "\
 Each JSON line is an object with the fields of one row. A CSV file names the fields in its header
-row; an empty cell is null, and \"\" is an empty string. Omitted fields get their defaults.
+row; an empty cell is null, and \"\" is an empty string. Omitted fields get their defaults, or
+keep their values in an existing row. A row whose $version differs from the table's is rejected.
 All valid rows are written. If any line is rejected, the exit code is 2.
 
 Examples:
@@ -40,7 +42,7 @@ pub struct Import {
     /// Read CSV regardless of the file's name.
     #[arg(long)]
     pub csv: bool,
-    /// Replace rows that have the same primary key. Use this to resume an interrupted import.
+    /// Update rows that have the same primary key. Use this to resume an interrupted import.
     #[arg(long)]
     pub upsert: bool,
     /// Print one JSON object per rejected line, followed by the totals.
@@ -62,6 +64,8 @@ struct Progress {
     bar: ProgressBar,
     written: usize,
     rejected: usize,
+    /// The fields that some written rows lacked.
+    omitted: BTreeSet<String>,
     is_partial: bool,
 }
 
@@ -73,29 +77,36 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
     let is_csv = *csv || file.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"));
     let (sender, mut batches) = mpsc::channel(1);
     // A read from standard input may block indefinitely, and must not delay Ctrl-C.
+    let for_reader = table.clone();
     let reader = std::thread::spawn(move || {
-        let read = Reader::new(input, table.fields, is_csv).and_then(|it| send_all(it, &sender));
+        let read = Reader::new(input, for_reader, is_csv).and_then(|it| send_all(it, &sender));
         // If the receiver is gone, the import has already failed.
         let _ = read.map_err(|reason| sender.blocking_send(Err(reason)));
     });
     let bar = progress_bar("{spinner} {human_pos} rows, {per_sec}");
-    let mut progress = Progress { bar, written: 0, rejected: 0, is_partial: false };
+    let mut progress =
+        Progress { bar, written: 0, rejected: 0, omitted: BTreeSet::new(), is_partial: false };
     let import = async {
         while let Some(batch) = batches.recv().await {
             let invalid = |reason| Failure::usage(format!("{}: {reason}", file.display()));
-            write(client, options, batch.map_err(invalid)?, &mut progress).await?;
+            write(client, options, &table, batch.map_err(invalid)?, &mut progress).await?;
         }
         reader.join().map_err(|_| Failure::at(file, "the reader failed"))
     };
     interruptible(import, "interrupted").await??;
     progress.is_partial = false;
     let Progress { written, rejected, .. } = progress;
+    let omitted = Vec::from_iter(std::mem::take(&mut progress.omitted)).join(", ");
     drop(progress);
+    if !omitted.is_empty() {
+        let kept = if options.upsert { ", and existing rows kept their values" } else { "" };
+        eprintln!("aspen: note: some rows omit {omitted}; new rows have null or the default{kept}");
+    }
     let text = format!("{written} rows written, {rejected} rejected");
     emit(*json, &text, &json!({ "written": written, "rejected": rejected }))?;
     if rejected > 0 {
         return Err(Failure::usage(
-            "correct the rejected lines and import them again; --upsert replaces existing rows",
+            "correct the rejected lines and import them again; --upsert updates existing rows",
         ));
     }
     Ok(())
@@ -123,15 +134,24 @@ fn send_all(mut reader: Reader<impl BufRead>, sender: &mpsc::Sender<Batch>) -> R
 async fn write(
     client: &Client,
     options: &Import,
+    table: &Descriptor,
     batch: Vec<Entry>,
     progress: &mut Progress,
 ) -> Result<(), Failure> {
     let mut lines = vec![];
     let mut rows = vec![];
+    let mut omitted = vec![];
     let mut rejections = vec![];
     for Entry { line, row, .. } in batch {
         match row {
-            Ok(row) => {
+            Ok(mut row) => {
+                let has = |name: &str| row.iter().any(|it| it.0 == name);
+                let absent = table.fields.iter().filter(|it| !it.names().any(|name| has(name)));
+                omitted.push(Vec::from_iter(absent.map(|field| &field.name)));
+                // A migration during the import must not reinterpret the remaining rows.
+                if !has(VERSION_FIELD) {
+                    row.push((VERSION_FIELD.into(), table.version.into()));
+                }
                 lines.push(line);
                 rows.push(row);
             }
@@ -141,6 +161,8 @@ async fn write(
     progress.is_partial |= !rows.is_empty();
     let mode = if options.upsert { ImportMode::Upsert } else { ImportMode::Insert };
     let refused = client.tables().import(&options.table, rows, mode).await?;
+    refused.iter().for_each(|(at, _)| omitted[*at].clear());
+    progress.omitted.extend(omitted.into_iter().flatten().cloned());
     progress.written += lines.len() - refused.len();
     rejections.extend(refused.into_iter().map(|(at, error)| (lines[at], error.to_string())));
     rejections.sort();

@@ -1,19 +1,20 @@
 //! `aspen table scan` and `aspen table export`.
 //!
-//! Guarantees that an export is one snapshot in which all rows have the same fields, and that a
+//! Guarantees that an export is one snapshot in which all rows carry the same version, and that a
 //! failed export ends with a line that an import rejects. A scan reads each page separately.
 
 use std::ops::Bound;
 
-use aspen_client::tables::{Descriptor, IndexKind, Query, Row, TableState, Total};
+use aspen_client::tables::{Descriptor, IndexKind, Query, Row, TableState, Total, VERSION_FIELD};
 use aspen_client::{Client, KeyRange, ReadAt, ScanOptions, ShardId};
 use aspen_core::placement::descriptor_key;
-use aspen_tables::layout::{self, ROWS};
+use aspen_tables::layout::{self, ROWS, SEQUENCES};
 use aspen_tables::schema::{check_name, field};
+use aspen_tables::value::Value;
 use clap::Args;
 
-use super::format::{csv_header, csv_row};
-use crate::commands::keys::INCOMPLETE_EXPORT;
+use super::format::{csv_header, csv_row, with_version};
+use crate::commands::export::{INCOMPLETE_EXPORT, omitted_timers, warn_omitted};
 use crate::commands::names::suggestion;
 use crate::commands::serving::interruptible;
 use crate::commands::values::at;
@@ -86,10 +87,10 @@ pub async fn descriptor(client: &Client, name: &str, at: ReadAt) -> Result<Descr
     let record = client.get_at(key, at).await?;
     let table = record.map(|it| Descriptor::decode(name, it.value.as_bytes())).transpose()?;
     let reason = match table {
-        Some(table) if table.state == TableState::Live => return Ok(table),
+        Some(table) if table.is_live() => return Ok(table),
         _ if at != ReadAt::Latest => "did not exist at that point in time".into(),
         Some(table) if table.state == TableState::Dropping => {
-            format!("is being dropped; to finish, run `aspen table resume {name}`")
+            "is being dropped; see `aspen table jobs`".into()
         }
         _ => match client.tables().list().await.unwrap_or_default().as_slice() {
             [] => "does not exist; upload a component that declares it".into(),
@@ -106,7 +107,7 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
     let at = options.at.unwrap_or_default();
     let table = descriptor(client, name, at).await?;
     let mut query = query(&table, options)?;
-    let index = options.index.as_ref().and_then(|name| table.index(name));
+    let index = options.index.as_ref().and_then(|name| table.index(name).ok());
     if let Some(index) = index.map(|it| &it.index).filter(|index| index.is_aggregate()) {
         let Total { count, sum } = client.tables().total(name, &query, at).await?;
         // A sum may exceed the 64 bits that `serde_json` supports.
@@ -115,12 +116,15 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
             _ => format!(r#"{{"count":{count},"sum":{sum}}}"#),
         });
     }
+    // Rows of an earlier version must not look like current ones to an import.
+    let current = client.tables().describe(name).await.ok().map(|it| it.version);
+    let fields = |row: Row| if Some(row.version) == current { row.fields } else { versioned(row) };
     let mut left = if limit == 0 { usize::MAX } else { limit };
     loop {
         // One extra row shows whether the limit omits any.
         query.limit = left.checked_add(1);
         let page = client.tables().scan(name, &query, at).await?;
-        let lines = page.rows.iter().take(left).map(|row| format!("{}\n", row.fields));
+        let lines = page.rows.iter().take(left).map(|row| format!("{}\n", fields(row.clone())));
         if !try_print(lines.collect::<String>().as_bytes())? {
             return Ok(());
         }
@@ -136,11 +140,11 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
 /// Parses the arguments with the types of the fields that they refer to.
 fn query(table: &Descriptor, options: &Scan) -> Result<Query, Failure> {
     let Scan { values, index, from, to, .. } = options;
-    if let Some(name) = index.as_ref().filter(|name| table.index(name).is_none()) {
+    if let Some(name) = index.as_ref().filter(|name| table.index(name).is_err()) {
         let known = suggestion(name, table.indexes.iter().map(|it| &*it.index.name));
         return Err(Failure::not_found(format!("{} has no index {name}{known}", table.name)));
     }
-    let index = index.as_ref().map(|name| table.readable(name)).transpose()?;
+    let index = index.as_ref().map(|name| table.index(name)).transpose()?;
     let names: Vec<_> = layout::ordering(&table.key, index.map(|it| &it.index)).cloned().collect();
     let parse = |(at, text): (usize, &String)| -> Result<_, Failure> {
         let name = names.get(at).ok_or_else(|| {
@@ -188,15 +192,16 @@ async fn print_snapshot(client: &Client, options: &Export) -> Result<(), Failure
     let snapshot = ScanOptions::default().at(at.unwrap_or(ReadAt::Snapshot));
     let mut scan = client.scan(KeyRange::prefix(layout::prefix(name, ROWS)), snapshot).await?;
     let table = descriptor(client, name, at.unwrap_or_default()).await?;
-    if before.migration.is_some() || before.since != table.since {
+    if before.has_stale_rows() || before.since != table.since {
         scan.close().await;
         return Err(Failure::other(format!(
-            "cannot export {name} during a migration; finish it with `aspen table resume {name}`, \
-             or choose an earlier time with --at"
+            "cannot export {name} while a migration moves its rows; wait for it with `aspen table \
+             jobs`, or choose another time with --at"
         )));
     }
+    let fields = with_version(&table);
     if *csv {
-        print_bytes(csv_header(&table.fields).as_bytes())?;
+        print_bytes(csv_header(&fields).as_bytes())?;
     }
     let bar = progress_bar("{spinner} {human_pos} rows, {per_sec}");
     while let Some(items) = scan.next_page().await? {
@@ -205,8 +210,8 @@ async fn print_snapshot(client: &Client, options: &Export) -> Result<(), Failure
             let row = Row::decode(&table, item.record.value.as_bytes()).map_err(|error| {
                 Failure::other(format!("{}: {error}; run `aspen table check {name}`", item.key))
             })?;
-            let row = row.fields;
-            lines += &if *csv { csv_row(&table.fields, &row) } else { format!("{row}\n") };
+            let row = versioned(row);
+            lines += &if *csv { csv_row(&fields, &row) } else { format!("{row}\n") };
         }
         if !bar.suspend(|| try_print(lines.as_bytes()))? {
             break;
@@ -214,5 +219,28 @@ async fn print_snapshot(client: &Client, options: &Export) -> Result<(), Failure
         bar.inc(items.len() as u64);
     }
     scan.close().await;
+    bar.finish_and_clear();
+    report_omissions(client, name).await
+}
+
+/// Warns about the state that belongs with a table's rows, but is not part of them.
+async fn report_omissions(client: &Client, table: &str) -> Result<(), Failure> {
+    let mut omitted = vec![];
+    let sequences = KeyRange::prefix(layout::prefix(table, SEQUENCES));
+    match client.scan_all(sequences, ScanOptions::default().limit(1)).await {
+        Ok(found) if found.is_empty() => {}
+        _ => omitted.push("the sequences, so a new table may reuse the ids of deleted rows".into()),
+    }
+    let users = client.tables().declarations().await?.into_iter().filter(|it| it.1.name == table);
+    omitted.extend(omitted_timers(client, &users.map(|(alias, _)| alias).collect()).await?);
+    warn_omitted(&omitted);
     Ok(())
+}
+
+/// Adds the version to the fields of a row.
+fn versioned(mut row: Row) -> Value {
+    if let Value::Map(entries) = &mut row.fields {
+        entries.push((VERSION_FIELD.into(), row.version.into()));
+    }
+    row.fields
 }

@@ -320,10 +320,21 @@ class AsyncFunctions:
         self._signatures: dict[str, dict[str, object]] = {}
 
     async def upload(
-        self, alias: str, component: bytes | bytearray | memoryview | os.PathLike[str]
+        self,
+        alias: str,
+        component: bytes | bytearray | memoryview | os.PathLike[str],
+        *,
+        allow_breaking: bool = False,
+        allow_data_loss: bool = False,
+        allow_failing_timers: bool = False,
     ) -> str:
-        """Uploads a component (bytes or a path), points ``alias`` to it, and returns its hash."""
-        digest = await self._inner.upload(alias, _arguments.component(component), self._loop)
+        """Uploads a component (bytes or a path), points ``alias`` to it, and returns its hash.
+
+        The keywords confirm effects that would otherwise prevent the deployment, as the flags of
+        ``aspen upload`` do.
+        """
+        allow = (allow_breaking, allow_data_loss, allow_failing_timers)
+        digest = await self._inner.upload(alias, _arguments.component(component), allow, self._loop)
         self._signatures.pop(alias, None)
         return cast(str, digest)
 

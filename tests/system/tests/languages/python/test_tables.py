@@ -137,7 +137,7 @@ class TableTest(unittest.TestCase):
         )
         self.assertEqual(len(self.ids("samples.scan('g').page(3)[0]")), 3)
 
-    def test_iteration_sees_writes_ahead_of_it(self) -> None:
+    def test_iteration_visits_each_original_row_once(self) -> None:
         self.book(4)
         seen = self.evaluate(
             "seen = []",
@@ -147,7 +147,9 @@ class TableTest(unittest.TestCase):
             "    if it.id == 3: bookings.insert(Booking('f', 9, 0))",
             "seen",
         )
-        self.assertEqual(seen, [0, 1, 3, 9])
+        self.assertEqual(seen, [0, 1, 3])
+        update = "bookings.update(Booking('f', it.id, it.cents + 1000))"
+        self.assertEqual(self.evaluate(f"len([{update} for it in by_price('f').reverse()])"), 4)
 
     def test_rejected_writes_raise_typed_errors(self) -> None:
         self.evaluate("bookings.insert(Booking('f', 1, 0, '7A'))")
@@ -188,9 +190,7 @@ class TableTest(unittest.TestCase):
         self.shard = Harness(cross_shard=True)
         find = "it = next(store.prefix_iter('@table/booking/schema/'))"
         descriptor_key, descriptor = self.evaluate(find, "it.key, store.get_json(it.key)")
-        migration = {"previous_since": 1, "alias": "shop", "output": rows.Booking.__match_args__}
-        migration |= {"fields": schema["previous"]["fields"], "function": schema["previous"]}
-        descriptor |= {"epoch": 2, "since": 2, "indexes": [], "migration": migration}
+        descriptor |= {"version": 1, "indexes": [], "fields": schema["previous"]["fields"]}
         self.book(1)
         (key,) = [it.key for it in self.shard.scan() if b"cents" in it.item.value]
         self.shard.put_as(key, {"$": 1, "flight": "f", "id": 0, "dollars": 3})

@@ -112,7 +112,7 @@ test('cursor resumes in a later call, and the last page has none', async () => {
   assert.deepEqual([...ids, second.cursor], ['3,4,5', '6,1,2', undefined]);
 });
 
-test('iteration sees writes ahead of its position', async () => {
+test('iteration visits the original rows, with their current values', async () => {
   const seen = await run(await booked(), ({ bookings }) =>
     Array.from(bookings.scan('f'), (row) => {
       if (row.id === 1n) bookings.delete('f', 2n);
@@ -121,7 +121,7 @@ test('iteration sees writes ahead of its position', async () => {
       return row.cents;
     }),
   );
-  assert.deepEqual(seen, [10, 30, 41, 50, 60, 70]);
+  assert.deepEqual(seen, [10, 30, 41, 50, 60]);
 });
 
 test('rejected operation throws a typed error and writes nothing', async () => {
@@ -151,10 +151,10 @@ test('rejected operation throws a typed error and writes nothing', async () => {
 test('rows of the previous version are converted by reads and for an upload', async () => {
   const { previous, ...schema } = schemaOf('passenger');
   const { fields } = previous;
-  const migration = { previous_since: 1, fields, alias: 'a', function: previous, output: [] };
   const shard = new Harness();
-  // This replaces shard 0's descriptor with that of a migration in progress.
-  const descriptor = { ...schema, epoch: 2, since: 2, state: 'live', migration };
+  // This replaces shard 0's descriptor with the one that a historical query would read.
+  const counters = { version: 1, revision: 1, epoch: 1, since: 1, last_field_id: 2 };
+  const descriptor = { ...schema, ...counters, state: 'ready', fields };
   shard.putJson('@table/passenger/schema/{168}', descriptor);
   shard.putAs('@table/passenger/row/{f}', { $: 1n, id: 'f', name: 'Ann Lee' });
   const row = { id: 'f', names: ['Ann', 'Lee'], miles: 0n };

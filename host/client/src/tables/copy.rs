@@ -1,0 +1,182 @@
+//! The transactions of a job: copying rows to their shadows, and cleaning up afterwards.
+//!
+//! Guarantees that every transaction validates the descriptor that it was planned for, so the steps
+//! of a former leader are harmless, and that frequently written rows cannot starve a job.
+
+use aspen_core::ids::Name;
+use aspen_core::state::JobStep;
+use aspen_core::val::Val;
+use aspen_tables::TableError;
+use aspen_tables::cbor::token::Token;
+use aspen_tables::descriptor::Descriptor;
+use aspen_tables::layout::{self, MARKERS, ROWS, SHADOWS, sibling};
+use aspen_tables::row::Row;
+use aspen_tables::schema::Schema;
+use aspen_tables::shadow;
+use aspen_tables::store::Store;
+use aspen_tables::value::Value;
+use tokio::time::Instant;
+
+use super::batch::Batch;
+use super::rewrite::{Rejections, Step, Task, Work};
+use crate::error::{Error, ErrorKind};
+use crate::options::ReadAt;
+
+/// Number of rejected rows that an error names.
+pub(super) const REJECTIONS_SHOWN: usize = 10;
+
+/// Brings the shadows of rows up to date. The tasks have the keys of the rows.
+pub(super) struct CopyRows<'a> {
+    pub table: &'a Descriptor,
+    pub target: &'a Descriptor,
+    /// The component that declares the target, and its declaration.
+    pub alias: &'a Name,
+    pub schema: &'a Schema,
+    pub removes_markers: bool,
+    /// No transaction starts after this time.
+    pub deadline: Option<Instant>,
+}
+
+/// Deletes obsolete keys, after moving any shadow rows among them over their stale rows.
+pub(super) struct Clean<'a>(pub &'a Descriptor);
+
+impl Work for CopyRows<'_> {
+    fn operations(&self) -> usize {
+        3 + usize::from(self.removes_markers) + 2 * self.target.new_indexes().count()
+    }
+
+    fn is_serial(&self) -> bool {
+        self.target.new_indexes().any(|it| it.index.global && it.index.is_aggregate())
+    }
+
+    fn sibling(&self, task: &Task) -> Option<Vec<u8>> {
+        Some(sibling(&self.table.name, SHADOWS, &task.key))
+    }
+
+    fn is_over(&self, rejections: usize) -> bool {
+        rejections >= REJECTIONS_SHOWN || self.deadline.is_some_and(|it| it <= Instant::now())
+    }
+
+    async fn commit(&self, mut step: Step<'_>) -> Result<Rejections, Error> {
+        check_current(&step, self.table)?;
+        let mut rows = self.convert(&step).await?;
+        while !rows.is_empty() {
+            let work = |batch: &mut Batch| {
+                batch.validate(&step.descriptor_key);
+                let copy = |(task, row): &(&Task, Option<Row<'_>>)| {
+                    Some((task.position, self.copy(batch, &task.key, row.as_ref()).err()?))
+                };
+                rows.iter().filter_map(copy).collect()
+            };
+            let (rejections, transact) = step.batch.run(step.tables, work).await?;
+            let Err(error) = step.tables.client.forced().commit(transact).await else {
+                return Ok(rejections);
+            };
+            // A row that has changed has a marker, so a later pass copies it.
+            let count = rows.len();
+            rows.retain(|(task, _)| {
+                error.conflicts().iter().all(|it| it.key.as_bytes() != task.key)
+            });
+            if rows.len() == count {
+                return Err(error);
+            }
+        }
+        Ok(vec![])
+    }
+}
+
+impl CopyRows<'_> {
+    fn copy(&self, batch: &mut Batch, key: &[u8], row: Option<&Row<'_>>) -> Result<(), TableError> {
+        batch.validate(key);
+        shadow::copy(batch, self.target, key, row)?;
+        if self.removes_markers {
+            batch.write(&sibling(&self.table.name, MARKERS, key), None)?;
+        }
+        Ok(())
+    }
+
+    /// Returns each task's row in the target schema, or `None` if it has been deleted.
+    async fn convert<'t>(
+        &self,
+        step: &Step<'t>,
+    ) -> Result<Vec<(&'t Task, Option<Row<'_>>)>, Error> {
+        let stored: Vec<_> =
+            step.tasks.iter().filter_map(|it| step.batch.stored(&it.key)).collect();
+        let rows = if self.target.version == self.table.version || stored.is_empty() {
+            let rows = stored.iter().map(|stored| Row::decode(self.target, stored));
+            rows.collect::<Result<_, _>>().map_err(Error::invalid)?
+        } else {
+            self.migrate(step, &stored).await?
+        };
+        let mut rows = rows.into_iter();
+        let row = |task: &'t Task| (task, step.batch.stored(&task.key).and_then(|_| rows.next()));
+        Ok(step.tasks.iter().map(row).collect())
+    }
+
+    /// Runs the migration function as a query.
+    async fn migrate(&self, step: &Step<'_>, stored: &[&[u8]]) -> Result<Vec<Row<'_>>, Error> {
+        let Schema { name, fields, previous, .. } = self.schema;
+        let previous = previous.as_ref().ok_or_else(|| Error::invalid("no migration function"))?;
+        let mut input = vec![];
+        for token in [Token::Array(2), Token::Text(name), Token::Array(stored.len())] {
+            token.write(&mut input);
+        }
+        for stored in stored {
+            let row = Row::decode(self.table, stored);
+            row.and_then(|row| row.project(&previous.fields, &mut input))
+                .map_err(Error::invalid)?;
+        }
+        let args = [Val::Bytes(input.into())];
+        let client = step.tables.client;
+        let key = &step.tasks[0].key;
+        let reply = client.query(self.alias.as_str(), &previous.export, key, &args, ReadAt::Latest);
+        let malformed = || Error::invalid("the migration function returned malformed rows");
+        let Some(Val::Bytes(output)) = reply.await?.value else { return Err(malformed()) };
+        let list = |list: Value, length| {
+            list.into_list().ok().filter(|it| it.len() == length).ok_or_else(malformed)
+        };
+        let row = |row| {
+            let names = fields.iter().map(|field| &field.name);
+            Ok(Row::new(self.target, names.zip(list(row, fields.len())?))?)
+        };
+        list(Value::decode(&output)?, stored.len())?.into_iter().map(row).collect()
+    }
+}
+
+impl Work for Clean<'_> {
+    fn operations(&self) -> usize {
+        4
+    }
+
+    fn sibling(&self, task: &Task) -> Option<Vec<u8>> {
+        let (name, rest) = layout::split(&task.key)?;
+        let may_move = self.0.has_stale_rows() && rest.starts_with(SHADOWS.as_bytes());
+        may_move.then(|| sibling(name, ROWS, &task.key))
+    }
+
+    async fn commit(&self, mut step: Step<'_>) -> Result<Rejections, Error> {
+        check_current(&step, self.0)?;
+        let work = |batch: &mut Batch| {
+            batch.validate(&step.descriptor_key);
+            step.tasks.iter().try_for_each(|task| match self.sibling(task) {
+                Some(row) if batch.stored(&row).is_some_and(|it| shadow::is_stale(self.0, it)) => {
+                    shadow::settle(batch, self.0, &row)
+                }
+                // A row never becomes stale again, so it need not be validated.
+                _ => batch.write(&task.key, None),
+            })
+        };
+        let (cleaned, transact) = step.batch.run(step.tables, work).await?;
+        cleaned?;
+        step.tables.commit_step(step.shard, JobStep { transact, ..JobStep::default() }).await?;
+        Ok(vec![])
+    }
+}
+
+fn check_current(step: &Step<'_>, table: &Descriptor) -> Result<(), Error> {
+    if step.table.revision <= table.revision {
+        return Ok(());
+    }
+    let message = format!("{} has a later schema of {}", step.shard, table.name);
+    Err(Error::new(ErrorKind::Unavailable, message))
+}

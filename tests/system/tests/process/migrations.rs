@@ -1,0 +1,117 @@
+//! Migrations on the command line, and the copies that are made around them.
+
+use std::process::Stdio;
+
+use aspen_client::FirstRun;
+use aspen_client::tables::{Field, Schema, Type};
+use aspen_tables::guest::Operation;
+use aspen_tests::tables::{
+    INDEXES, ITEM, args, audit, component, key, schema, stall_jobs, stalled_job,
+};
+
+use crate::server::aspen;
+use crate::tables::{json, now, write};
+use crate::txn::Node;
+
+fn upload(node: &Node, schema: &Schema) -> String {
+    format!("upload {} --name item", write(node, "item.wasm", component(schema)))
+}
+
+/// Starts a node with 16 rows of version 1.
+fn start() -> Node {
+    let node = Node::start(3);
+    node.does(&upload(&node, &schema(1, &INDEXES)));
+    let rows: String = (0..16).map(|id| format!("s{},{id},red,{id},300\n", id % 8)).collect();
+    let file = write(&node, "rows.csv", format!("shop,id,color,code,price\n{rows}"));
+    node.does(&format!("table import item {file}"));
+    node
+}
+
+#[test]
+fn process_migration_survives_its_client_a_crash_and_a_restore() {
+    let node = start();
+    node.with_client(stall_jobs);
+    let line = upload(&node, &schema(2, &INDEXES));
+    let mut client = aspen(&node.dir).args(line.split(' ')).stdout(Stdio::null()).spawn().unwrap();
+    assert_eq!(node.with_client(stalled_job), 2);
+    client.kill().unwrap();
+    client.wait().unwrap();
+    let node = node.crash();
+    assert!(node.does("table list").ends_with("migrating to version 2"));
+    assert!(node.does("table jobs").contains("copying (retrying)"));
+    assert!(node.does("cluster doctor").contains("job 2 (deploy item with table item): copying"));
+    node.fails("data export", 1, "the schema of table item is changing");
+    let backup = node.file("backup");
+    node.does(&format!("backup {backup} --rate max"));
+    assert_eq!(json(&node, "table cancel 2")["state"], "canceled");
+
+    // The shards that stall the job do not exist in this cluster.
+    let restored = Node::restore(&format!("{backup} --shards 1"));
+    assert_eq!(json(&restored, "table jobs 2")["state"], "succeeded");
+    assert_eq!(json(&restored, "function describe item")["tables"][0]["version"], 2);
+    assert_eq!(restored.does("table scan item --index revenue"), r#"{"count":16,"sum":4800}"#);
+    assert!(restored.does("table check item").starts_with("16 rows"));
+    assert_eq!(json(&restored, "function list")["name"], "item");
+}
+
+#[test]
+fn process_doctor_reports_a_failed_migration_until_it_is_dismissed() {
+    let node = start();
+    let mut next = schema(2, &[]);
+    next.fields[4] = Field::new("level", Type::U8);
+    let line = upload(&node, &next);
+    node.fails(&format!("{line} --plan"), 1, "item.price; declare the field");
+    node.fails(&line, 1, "--allow-data-loss");
+    node.fails(&format!("{line} --allow-data-loss"), 1, "expected u8, found 300");
+    let (code, output, _) = node.run(&["cluster", "doctor"]);
+    assert!(code == 1 && output.contains("with table item) has failed"), "{output}");
+    node.fails("table jobs 2", 1, r#"row {"shop": "s0", "id": 0}"#);
+    node.does("table cancel 2");
+    node.does("cluster doctor");
+}
+
+#[test]
+fn process_imports_neither_reinterpret_rows_nor_rewind_a_schema() {
+    let node = start();
+    let time = now(&node);
+    node.does(&upload(&node, &schema(2, &INDEXES)));
+    let rows = node.with_client(audit).unwrap();
+    for (name, command) in
+        [("a", "export item"), ("a.csv", "export item --csv"), ("a", "scan item")]
+    {
+        let file = write(&node, name, node.does(&format!("table {command} --at {time}")));
+        node.fails(&format!("table import item {file} --upsert"), 2, "the row has version 1");
+    }
+    let keys = write(&node, "keys", node.does(&format!("data export @table/item/ --at {time}")));
+    node.fails(&format!("data import {keys} --force"), 1, "table item exists");
+    let partial = write(&node, "partial.csv", "shop,id,color,cents\ns1,1,red,300");
+    node.warns(&format!("table import item {partial} --upsert"), "some rows omit code");
+    assert_eq!(node.with_client(audit).unwrap(), rows);
+
+    node.does("table drop item --yes");
+    node.does(&format!("data import {keys} --force"));
+    node.does(&upload(&node, &schema(2, &INDEXES)));
+    assert_eq!(node.with_client(audit).unwrap(), rows);
+}
+
+#[test]
+fn process_copies_report_what_they_lack() {
+    let node = start();
+    node.with_client(async |client| {
+        let args = args(Operation::Delete, key(1));
+        let later = FirstRun::After(3_600_000);
+        client.timers().set(ITEM, "s1", "execute", &args, later, None).await.unwrap();
+    });
+    node.warns("data export", "1 timer of item");
+    node.warns("table export item", "1 timer of item");
+
+    node.does("put {consumer/c}cursor here");
+    node.does("put {consumer/c}owner worker --ttl 1h");
+    let import = |line: &str| format!("data import {}", write(&node, "keys", node.does(line)));
+    let copy = Node::start(1);
+    copy.warns(&import("scan {consumer/ --json"), "`aspen cluster unpause`");
+    assert_eq!(copy.does("scan {consumer/ --keys-only"), "{consumer/c}cursor");
+    copy.warns(&import("scan {consumer/ --json"), "keeps its position");
+    copy.warns(&import("scan {consumer/ --json --limit 1"), "stopped at its limit");
+    copy.fails(&import("scan {consumer/ --json --keys-only"), 1, "`value` must be");
+}
