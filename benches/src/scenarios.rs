@@ -7,6 +7,7 @@ mod attacks;
 mod backup;
 mod call;
 mod failover;
+mod migration;
 mod results;
 mod shards;
 mod tenants;
@@ -17,11 +18,12 @@ use crate::workload::{Failure, Options};
 
 type Scenario = fn(Options) -> Result<(), Failure>;
 
-const ALL: [(&str, Scenario, &str); 8] = [
+const ALL: [(&str, Scenario, &str); 9] = [
     ("attacks", |_| attacks::measure(), "CPU time per unit of fuel for hostile functions"),
     ("backup", backup::measure, "backup and restore of 1 GB, and their effect on clients"),
     ("call", |_| call::measure(), "the cost of applying one call"),
     ("failover", |_| failover::measure(), "downtime after a leader is killed"),
+    ("migration", |_| migration::measure(), "pauses while a million rows migrate under load"),
     ("shards", shards::measure, "the cost of sharding and of cross-shard transactions"),
     ("tenants", tenants::measure, "a tenant's throughput beside a hostile tenant"),
     ("transactions", transactions::measure, "optimistic transactions against functions"),

@@ -14,7 +14,10 @@ from stores import Aspen
 from system import ROOT, Failure, log, run
 
 WORKLOADS = ["put", "get", "transfer", "query"]
-SCENARIOS = ["attacks", "backup", "call", "failover", "shards", "tenants", "transactions", "wan"]
+SCENARIOS = [
+    "attacks", "backup", "call", "failover", "migration", "shards", "tenants", "transactions",
+    "wan",
+]
 # See benches/src/scenarios/results.rs.
 RESULT = re.compile(r"^(.*?) += +(\S+) (.*)$", re.M)
 

@@ -126,6 +126,7 @@ pub async fn stalled_job(client: &Client) -> u64 {
         if let Some(job) = jobs.iter().find(|job| job.error.is_some()) {
             return job.id;
         }
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
 }
 

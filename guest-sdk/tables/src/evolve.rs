@@ -84,9 +84,13 @@ enum Use {
 }
 
 impl Change {
-    /// Returns the field whose stored values the change discards.
+    /// Returns the field whose stored values the change discards, entirely or in part.
     pub fn discarded(&self) -> Option<&Field> {
-        if let Self::DropField(field) | Self::ResetField(field) = self { Some(field) } else { None }
+        match self {
+            Self::DropField(field) | Self::ResetField(field) => Some(field),
+            Self::AlterField { from, to } if to.drops_parts_of(&from.ty) => Some(from),
+            _ => None,
+        }
     }
 
     fn is_note(&self) -> bool {

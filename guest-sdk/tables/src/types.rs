@@ -105,6 +105,25 @@ impl Type {
         }
     }
 
+    /// Returns true if this type has no place for some fields, elements or payloads of `old`.
+    pub(crate) fn drops_parts_of(&self, old: &Type) -> bool {
+        let new = self.required();
+        let drops = |name, old| new.member(name).is_none_or(|new| new.drops_parts_of(old));
+        match (new, old.required()) {
+            (Self::List(new), Self::List(old)) | (Self::Map(new), Self::Map(old)) => {
+                new.drops_parts_of(old)
+            }
+            (Self::Tuple(new), Self::Tuple(old)) => {
+                new.len() < old.len() || new.iter().zip(old).any(|(a, b)| a.drops_parts_of(b))
+            }
+            (_, Self::Record(fields)) => fields.iter().any(|(name, old)| drops(name, old)),
+            (_, Self::Variant(cases)) => {
+                cases.iter().any(|(name, old)| old.as_ref().is_some_and(|old| drops(name, old)))
+            }
+            (_, old) => !old.is_scalar(),
+        }
+    }
+
     /// Appends the names of the cases and record fields in this type that `names` lacks.
     pub(crate) fn add_members(&self, names: &mut Vec<String>) {
         let (own, inner): (Vec<_>, Vec<_>) = match self {

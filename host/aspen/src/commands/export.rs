@@ -66,6 +66,16 @@ async fn report_omissions(client: &Client, range: &KeyRange) -> Result<(), Failu
     let aliases: BTreeSet<_> =
         client.functions().list().await?.into_iter().map(|it| it.name).collect();
     let mut omitted = omitted_timers(client, &aliases).await?;
+    if range.start.starts_with(b"{") {
+        let tag = range.start.split_inclusive(|byte| *byte == b'}').next().unwrap_or_default();
+        // A client that may not list the tables learns nothing about them.
+        for Descriptor { name, .. } in client.tables().list().await.unwrap_or_default() {
+            let rows = KeyRange::prefix(layout::pointed_key(&name, tag));
+            if !client.scan_all(rows, ScanOptions::default().limit(1)).await?.is_empty() {
+                omitted.push(format!("the rows with this tag in table {name}"));
+            }
+        }
+    }
     if range.start.is_empty() {
         let names = Vec::from_iter(aliases.iter().map(Name::as_str)).join(", ");
         omitted.extend((!names.is_empty()).then(|| format!("the components of {names}")));

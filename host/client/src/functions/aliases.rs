@@ -106,12 +106,19 @@ impl Functions<'_> {
         canary: Option<u8>,
         source: Option<Name>,
     ) -> Result<(), Error> {
+        let source = &source;
         let store = |name: Name| async move {
             let canary = canary.filter(|_| name == *alias);
-            self.update_alias(&assign(&name, component, canary, source)).await
+            self.update_alias(&assign(&name, component, canary, source.clone())).await
         };
-        self.deploy_with(Deployment { alias, canary, allow: self.allow }, component, None, store)
-            .await
+        self.deploy_with(
+            Deployment { alias, canary, allow: self.allow },
+            component,
+            None,
+            source.clone(),
+            store,
+        )
+        .await
     }
 
     /// Deploys a component. `store` assigns it to the alias or to the staging alias.
@@ -120,6 +127,7 @@ impl Functions<'_> {
         deployment: Deployment<'_>,
         component: ComponentHash,
         uploaded: Option<&[u8]>,
+        source: Option<Name>,
         store: impl FnOnce(Name) -> F,
     ) -> Result<(), Error> {
         let alias = deployment.alias;
@@ -127,9 +135,9 @@ impl Functions<'_> {
         match tables.prepare(deployment, component, uploaded).boxed().await? {
             Prepared::Running(job) => tables.wait(job).boxed().await?,
             Prepared::Direct => store(alias.clone()).await?,
-            Prepared::Staged(plans) => {
+            Prepared::Staged => {
                 store(alias.staging(component.as_bytes())).await?;
-                tables.deploy_staged(deployment, component, &plans).boxed().await?;
+                tables.deploy_staged(deployment, component, source).boxed().await?;
             }
         }
         self.client.routes().evict(alias.as_str());

@@ -72,7 +72,7 @@ impl Functions<'_> {
         let bytes = &bytes;
         let store = |name| async move { self.store(&name, bytes, hash, progress).await };
         let deployment = Deployment { alias: &name, canary: None, allow: self.allow };
-        self.deploy_with(deployment, hash, Some(bytes), store).await.map(|()| hash)
+        self.deploy_with(deployment, hash, Some(bytes), None, store).await.map(|()| hash)
     }
 
     async fn store(

@@ -150,9 +150,20 @@ impl Tables<'_> {
             let key = key_of(&table.name, shard)?;
             let record = self.client.get(&key).await?;
             let decode = |it: &Record| Descriptor::decode(&table.name, it.value.as_bytes()).ok();
-            let copy = record.as_ref().and_then(decode);
-            if copy.is_some_and(|it| it == *table || it.revision > table.revision) {
-                return Ok(());
+            match record.as_ref().and_then(decode) {
+                Some(copy) if copy == *table => return Ok(()),
+                Some(copy) if copy.revision > table.revision => {
+                    let primary = self.stored(&table.name, PRIMARY, ReadAt::Latest).await?.table;
+                    // A copy is ahead of the primary only after a forced write or a quorum loss. It
+                    // may not have logged changes, so it must keep a job from switching.
+                    if primary.as_ref() != Some(table) || table.state == TableState::Copying {
+                        return Ok(());
+                    } else if table.state == TableState::Draining {
+                        let message = format!("{shard} had a corrupt schema; deploy again");
+                        return Err(Error::precondition(message));
+                    }
+                }
+                _ => {}
             }
             let swap = TransactionBuilder::new().read(&key, &record).write(&key, table.encode());
             match self

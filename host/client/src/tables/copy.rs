@@ -177,6 +177,7 @@ fn check_current(step: &Step<'_>, table: &Descriptor) -> Result<(), Error> {
     if step.table.revision <= table.revision {
         return Ok(());
     }
-    let message = format!("{} has a later schema of {}", step.shard, table.name);
+    let message =
+        format!("{} has a later schema of {}; cancel the job to repair it", step.shard, table.name);
     Err(Error::new(ErrorKind::Unavailable, message))
 }

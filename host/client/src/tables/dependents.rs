@@ -136,8 +136,8 @@ impl Tables<'_> {
         for field in changes.iter().filter_map(Change::discarded).filter(|_| !allow.data_loss) {
             let used = list(aliases(&|schema| field.position_in(&schema.fields).is_some()));
             objections.push(format!(
-                "the migration would discard the values of {table}.{}{}; declare the field in both \
-                 row types, or confirm with --allow-data-loss",
+                "the migration would discard values of {table}.{}{}; declare the field and all of \
+                 its parts in both row types, or confirm with --allow-data-loss",
                 field.name,
                 used.map(|used| format!(", which is also used by {used}")).unwrap_or_default()
             ));

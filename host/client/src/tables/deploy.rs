@@ -27,7 +27,7 @@ pub(crate) enum Prepared {
     /// Nothing depends on the change, so the alias can be updated.
     Direct,
     /// The component must be staged, and then passed to [`Tables::deploy_staged`].
-    Staged(Vec<Plan>),
+    Staged,
 }
 
 impl Functions<'_> {
@@ -62,14 +62,38 @@ impl Tables<'_> {
             // Updating the alias fails with a more precise error.
             (None, None) => return Ok(Prepared::Direct),
         };
+        if let Some(job) = self.wait_for_jobs(deployment, hash, &schemas).await? {
+            return Ok(Prepared::Running(job));
+        }
+        let plans = self.announce(&schemas).await?;
+        let has_changes = plans.iter().any(|plan| plan.target.is_some());
+        let needs_staging = match &manifest {
+            _ if has_changes => true,
+            Some(it) => self.check_dependents(deployment, it, &plans).await.map(|()| false)?,
+            // The tables may change while the component compiles.
+            None if !plans.is_empty() => true,
+            // Only a node can read the component's functions.
+            None => !deployment.allow.failing_timers && self.has_timers(deployment.alias).await?,
+        };
+        Ok(if needs_staging { Prepared::Staged } else { Prepared::Direct })
+    }
+
+    /// Waits for the jobs that affect a deployment. Returns the one that is making it, if any.
+    async fn wait_for_jobs(
+        self,
+        deployment: Deployment<'_>,
+        hash: ComponentHash,
+        schemas: &[Schema],
+    ) -> Result<Option<u64>, Error> {
         for job in self.jobs().await?.into_iter().filter(Job::is_running) {
             let is_own = job.spec.alias() == Some(deployment.alias);
             if let JobTask::Deploy { component, canary, .. } = job.spec.task
                 && (component, canary) == (hash, deployment.canary)
                 && is_own
+                && job.phase < JobPhase::Cleaning
                 && job.failure.is_none()
             {
-                return Ok(Prepared::Running(job.id));
+                return Ok(Some(job.id));
             }
             if job.spec.staging() == Some(deployment.alias.staging(hash.as_bytes())) {
                 self.give_way(job.id, JobPhase::Finished).await?;
@@ -77,15 +101,7 @@ impl Tables<'_> {
                 self.give_way(job.id, JobPhase::Cleaning).await?;
             }
         }
-        let plans = self.announce(&schemas).await?;
-        let has_changes = plans.iter().any(|plan| plan.target.is_some());
-        let needs_staging = match &manifest {
-            _ if has_changes => true,
-            Some(it) => self.check_dependents(deployment, it, &plans).await.map(|()| false)?,
-            // Only a node can read the component's functions.
-            None => !deployment.allow.failing_timers && self.has_timers(deployment.alias).await?,
-        };
-        Ok(if needs_staging { Prepared::Staged(plans) } else { Prepared::Direct })
+        Ok(None)
     }
 
     /// Checks a staged component, and activates it.
@@ -93,30 +109,34 @@ impl Tables<'_> {
         self,
         deployment: Deployment<'_>,
         component: ComponentHash,
-        plans: &[Plan],
+        source: Option<Name>,
     ) -> Result<(), Error> {
         let Deployment { alias, canary, allow } = deployment;
         let functions = self.client.functions().unchecked();
         let staging = alias.staging(component.as_bytes());
-        let targets = plans.iter().filter_map(|plan| plan.target.as_ref());
-        let spec = JobSpec {
-            task: JobTask::Deploy { alias: alias.clone(), component, canary, allow },
-            tables: targets.map(|table| table.name.clone()).collect(),
-        };
         let started = async {
             let manifest = self.manifest(component).await?.ok_or(Refusal::ComponentUnknown)?;
-            self.check_dependents(deployment, &manifest, plans).await?;
+            let schemas = schemas(&manifest)?;
+            if let Some(job) = self.wait_for_jobs(deployment, component, &schemas).await? {
+                return Ok(Some(job));
+            }
+            let plans = self.plan(&schemas).await?;
+            self.check_dependents(deployment, &manifest, &plans).await?;
+            let spec = JobSpec {
+                task: JobTask::Deploy { alias: alias.clone(), component, canary, allow },
+                tables: plans.into_iter().filter_map(|plan| Some(plan.target?.name)).collect(),
+            };
             if !spec.tables.is_empty() {
                 return self.start(&spec).await.map(Some);
             }
-            functions.update_alias(&assign(alias, component, canary, None)).await.map(|()| None)
+            functions.update_alias(&assign(alias, component, canary, source)).await.map(|()| None)
         };
         match started.await {
             Ok(Some(id)) => self.wait(id).await,
             Err(error) if error.kind() == ErrorKind::OutcomeUnknown => Err(error),
             result => {
                 let is_needed =
-                    |job: &Job| job.is_running() && job.spec.staging() == spec.staging();
+                    |job: &Job| job.is_running() && job.spec.staging().as_ref() == Some(&staging);
                 if self.jobs().await.is_ok_and(|jobs| !jobs.iter().any(is_needed)) {
                     // If this fails, the cluster removes the alias later.
                     let _ = functions.remove_alias(staging.as_str()).await;

@@ -22,7 +22,7 @@ use aspen_tables::row::Row;
 use aspen_tables::{evolve, shadow};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::catalog::{COMMITTED, PRIMARY, key_of};
 use super::copy::{Clean, CopyRows, REJECTIONS_SHOWN};
@@ -35,16 +35,23 @@ use crate::handles::Tables;
 use crate::options::{ReadAt, ScanOptions};
 use crate::scan::Scan;
 
-/// Number of keys between two checkpoints. A job notices its cancellation at the next one.
+/// Number of keys between two checkpoints.
 const CHUNK_KEYS: usize = 4096;
 
 /// A pass over the changed rows that is this short leaves few enough of them to pause writes.
 const CAUGHT_UP: Duration = Duration::from_millis(100);
 
-/// How long writes pause for the last changed rows, and the least time between two such attempts.
-/// If the writers outpace the job, the pause doubles with each attempt, up to [`PAUSE_MAX`].
+/// How long writes pause for the last changed rows, and how long they resume if that is not enough.
+/// To slow down writers that outpace the job, further attempts first halve the second time and then
+/// double the first, each [`DOUBLINGS`] times.
 const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(8);
+const DOUBLINGS: u32 = 3;
+
+/// The time by which requests to slow or unavailable shards may extend a pause.
+const PAUSE_GRACE: Duration = Duration::from_secs(4);
+
+/// The interval at which a job that is copying rows checks whether it has been canceled.
+const CANCEL_POLL: Duration = Duration::from_millis(250);
 
 struct Runner<'a> {
     tables: Tables<'a>,
@@ -52,8 +59,8 @@ struct Runner<'a> {
     /// The authoritative descriptors of those of the job's tables that have one.
     descriptors: Vec<Descriptor>,
     manifest: Option<Manifest>,
-    /// The limit for the next pause.
-    pause: Duration,
+    /// The number of pauses that were too short.
+    attempts: u32,
 }
 
 impl<'a> Tables<'a> {
@@ -63,9 +70,7 @@ impl<'a> Tables<'a> {
     /// Fails if the job's record is unavailable. The job must then be run again.
     #[doc(hidden)]
     pub fn run_job(self, job: Job) -> BoxFuture<'a, Result<Job, Error>> {
-        Runner { tables: self, job, descriptors: vec![], manifest: None, pause: PAUSE }
-            .run()
-            .boxed()
+        Runner { tables: self, job, descriptors: vec![], manifest: None, attempts: 0 }.run().boxed()
     }
 }
 
@@ -130,7 +135,7 @@ impl Runner<'_> {
                 self.enter(JobPhase::Cleaning, TableState::Cleaning).boxed()
             }
             JobPhase::Planning => self.plan().boxed(),
-            JobPhase::Copying => self.copy().boxed(),
+            JobPhase::Copying => self.copy_unless_canceled().boxed(),
             JobPhase::Draining => self.drain().boxed(),
             JobPhase::Switching => self.switch().boxed(),
             JobPhase::Cleaning | JobPhase::Finished => self.clean().boxed(),
@@ -162,13 +167,31 @@ impl Runner<'_> {
     async fn check(&mut self) -> Result<Vec<Descriptor>, Error> {
         let manifest = self.manifest().await?;
         let (deployment, component, staging) = deployment(&self.job.spec)?;
-        let plans = self.tables.plan(&schemas(&manifest)?).await?;
-        self.tables.check_dependents(deployment, &manifest, &plans).await?;
-        let targets: Vec<_> = plans.into_iter().filter_map(|plan| plan.target).collect();
-        if let Some(table) = targets.iter().find(|it| !self.job.spec.tables.contains(&it.name)) {
-            let name = &table.name;
-            return Err(Error::precondition(format!("table {name} has changed; deploy again")));
+        let mut plans = vec![];
+        // The errors must not reveal what the deployer may not read.
+        for schema in schemas(&manifest)? {
+            let name = &schema.name;
+            let table = self.tables.stored(name, PRIMARY, ReadAt::Latest).await?.table;
+            let plan = evolve::plan(table.as_ref(), &schema);
+            if self.job.spec.tables.contains(name) {
+                plans.push(plan?);
+            } else if !plan.is_ok_and(|plan| plan.target.is_none()) {
+                return Err(Error::precondition(format!("table {name} has changed; deploy again")));
+            }
+            if !table.is_some_and(|table| table.is_live()) {
+                self.check_empty(name).await?;
+            }
         }
+        match self.tables.check_dependents(deployment, &manifest, &plans).await {
+            Err(it) if it.kind() == ErrorKind::FailedPrecondition && !self.job.owner.is_admin() => {
+                return Err(Error::precondition(
+                    "the change would break aliases or pending timers; `aspen upload --plan` names \
+                     them to an administrator",
+                ));
+            }
+            checked => checked?,
+        }
+        let targets: Vec<_> = plans.into_iter().filter_map(|plan| plan.target).collect();
         let functions = self.tables.client.functions();
         if deployment.canary.is_some() {
             functions.history(deployment.alias.as_str()).await?;
@@ -181,12 +204,47 @@ impl Runner<'_> {
         Err(unstaged())
     }
 
+    /// Keeps a new table from adopting keys that were written for another schema.
+    async fn check_empty(&self, table: &str) -> Result<(), Error> {
+        let before_schema = layout::prefix(table, "")..layout::prefix(table, "schema/");
+        if self.up_to_last_key(before_schema.into()).await?.is_none() {
+            return Ok(());
+        }
+        Err(Error::precondition(format!(
+            "cannot create table {table}: an unfinished import has left keys; complete the import, \
+             or run `aspen delete --prefix @table/{table}/ --force`"
+        )))
+    }
+
+    async fn copy_unless_canceled(&mut self) -> Result<(), Error> {
+        let tables = self.tables;
+        let id = self.job.id;
+        let canceled = async {
+            while !tables.job(id).await.is_ok_and(|job| job.failure.is_some()) {
+                sleep(CANCEL_POLL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = canceled => Err(Error::new(ErrorKind::Conflict, "the job was canceled")),
+            copied = self.copy().boxed() => copied,
+        }
+    }
+
     /// Copies every row, and then the rows that have changed, until few of them remain.
     async fn copy(&mut self) -> Result<(), Error> {
         if !is_injected(Bug::EarlyBackfill) {
             self.distribute().await?;
         }
-        let resumed = Instant::now();
+        if self.attempts > 0 {
+            let until = Instant::now() + PAUSE / (1 << (self.attempts - 1).min(DOUBLINGS));
+            while Instant::now() < until {
+                let next = Instant::now() + CAUGHT_UP;
+                self.pass(MARKERS, Some(until)).await?;
+                sleep_until(next).await;
+            }
+            return self.enter(JobPhase::Draining, TableState::Draining).await;
+        }
         self.pass(ROWS, None).await?;
         self.distribute().await?;
         self.check().await?;
@@ -194,9 +252,7 @@ impl Runner<'_> {
         loop {
             let started = Instant::now();
             let rows = self.pass(MARKERS, None).await?;
-            if self.pause > PAUSE && resumed.elapsed() < PAUSE {
-                sleep(CAUGHT_UP.saturating_sub(started.elapsed())).await;
-            } else if started.elapsed() < CAUGHT_UP || rows >= previous - previous / 8 {
+            if started.elapsed() < CAUGHT_UP || rows >= previous - previous / 8 {
                 return self.enter(JobPhase::Draining, TableState::Draining).await;
             }
             previous = rows;
@@ -205,7 +261,7 @@ impl Runner<'_> {
 
     /// Copies the last changed rows while writes are paused, and commits the job.
     async fn drain(&mut self) -> Result<(), Error> {
-        let pause = self.pause;
+        let pause = PAUSE * (1 << self.attempts.saturating_sub(DOUBLINGS).min(DOUBLINGS));
         let drained = async {
             self.distribute().await?;
             let deadline = Instant::now() + pause;
@@ -219,7 +275,7 @@ impl Runner<'_> {
             Ok::<_, Error>(true)
         };
         // An unavailable shard must not keep the others paused.
-        if !timeout(2 * pause, drained).await.unwrap_or(Ok(false))? {
+        if !timeout(pause + PAUSE_GRACE, drained).await.unwrap_or(Ok(false))? {
             return self.resume_writes().await;
         }
         let mut next = vec![];
@@ -238,7 +294,7 @@ impl Runner<'_> {
     }
 
     async fn resume_writes(&mut self) -> Result<(), Error> {
-        self.pause = (2 * self.pause).min(PAUSE_MAX);
+        self.attempts += 1;
         self.enter(JobPhase::Copying, TableState::Copying).await
     }
 
@@ -259,6 +315,10 @@ impl Runner<'_> {
     /// Removes what the change has made obsolete or, after a failure, what it has built.
     async fn clean(&mut self) -> Result<(), Error> {
         self.distribute().await?;
+        // From now on, a former leader's late activation cannot undo a later deployment.
+        if let Some(staging) = self.job.spec.staging() {
+            self.tables.client.functions().unchecked().remove_alias(staging.as_str()).await?;
+        }
         let mut next = vec![];
         for table in self.descriptors.clone() {
             next.push(table.entering(match table.state {
@@ -276,9 +336,6 @@ impl Runner<'_> {
         }
         if !next.is_empty() {
             return self.advance(JobPhase::Cleaning, next).await;
-        }
-        if let Some(staging) = self.job.spec.staging() {
-            self.tables.client.functions().unchecked().remove_alias(staging.as_str()).await?;
         }
         self.advance(JobPhase::Finished, vec![]).await
     }
@@ -423,7 +480,9 @@ impl Runner<'_> {
     }
 
     async fn advance(&mut self, phase: JobPhase, next: Vec<Descriptor>) -> Result<(), Error> {
-        self.store(Job { phase, error: None, ..self.job.clone() }, next).await
+        let is_outpaced = self.attempts > 2 * DOUBLINGS && phase < JobPhase::Switching;
+        let error = is_outpaced.then(|| "rows change faster than they are copied".into());
+        self.store(Job { phase, error, ..self.job.clone() }, next).await
     }
 
     /// Stores the job and descriptors in one entry, unless the job has changed.

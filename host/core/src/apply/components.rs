@@ -211,11 +211,16 @@ fn check_share<S: State>(
     if owner.is_admin() {
         return Ok(None);
     }
+    // A component that keeps the key scope of another tenant counts against that tenant.
+    let owner = deploy.target(state, name, component, None)?.map_or(owner, |it| it.owner());
     let over = |resource| Ok(Some(Refusal::OverShare { resource }));
     let aliases = state.aliases()?;
     let header = state.header();
     let names = aliases.iter().filter(|(_, alias)| alias.current().owner() == owner).count();
+    // An alias and one staging alias share a place, so that a tenant at its limit can deploy.
+    let base = name.base();
     if state.alias(name)?.is_none()
+        && aliases.iter().filter(|(it, _)| it.base() == base).count() != 1
         && !is_within_share(owner, names + 1, aliases.len() + 1, ALIASES_MAX)
     {
         return over(Resource::Names);

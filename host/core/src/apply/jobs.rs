@@ -28,7 +28,9 @@ pub fn start<S: State>(
     let all = Job::all(state)?;
     let (running, finished): (Vec<_>, Vec<_>) = all.iter().partition(|job| job.is_running());
     match running.iter().find(|job| job.spec.overlaps(spec)) {
-        Some(job) if job.spec == *spec && job.failure.is_none() => {
+        Some(job)
+            if job.spec == *spec && job.failure.is_none() && job.phase < JobPhase::Cleaning =>
+        {
             return Ok(Outcome::Job { id: job.id }.into());
         }
         Some(job) => return Ok(Refusal::JobRunning { id: job.id }.into()),

@@ -89,6 +89,10 @@ fn process_imports_neither_reinterpret_rows_nor_rewind_a_schema() {
     assert_eq!(node.with_client(audit).unwrap(), rows);
 
     node.does("table drop item --yes");
+    let part =
+        write(&node, "part", node.does(&format!("data export @table/item/row/ --at {time}")));
+    node.fails(&format!("data import {part} --force"), 1, "but not its schema");
+    node.fails(&upload(&node, &schema(2, &[])), 1, "an unfinished import has left keys");
     node.does(&format!("data import {keys} --force"));
     node.does(&upload(&node, &schema(2, &INDEXES)));
     assert_eq!(node.with_client(audit).unwrap(), rows);
@@ -103,6 +107,7 @@ fn process_copies_report_what_they_lack() {
         client.timers().set(ITEM, "s1", "execute", &args, later, None).await.unwrap();
     });
     node.warns("data export", "1 timer of item");
+    node.warns("data export {s1}/", "the rows with this tag in table item");
     node.warns("table export item", "1 timer of item");
 
     node.does("put {consumer/c}cursor here");

@@ -264,3 +264,18 @@ async fn renaming_and_widening_keep_rows_and_ids() {
     assert_eq!(audit(&client).await.unwrap().len(), 2);
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn upload_after_a_rollback_during_its_own_cleanup_takes_effect() {
+    let (cluster, client) = start(&[], 4000).await;
+    let old = active(&client).await;
+    let next = schema(1, &["by_color"]);
+    let again = async {
+        while active(&client).await == old {}
+        client.functions().set_alias(ITEM, old).await.unwrap();
+        upload(&client, &next).await.unwrap()
+    };
+    let (first, second) = join(upload(&client, &next), again).await;
+    assert_eq!([first.unwrap(), second], [active(&client).await; 2]);
+    cluster.stop().await;
+}

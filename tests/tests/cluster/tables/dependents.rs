@@ -34,7 +34,7 @@ async fn wait_for_timer(client: &Client, failed: bool, is_wanted: fn(&Timer) -> 
 #[tokio::test]
 async fn discarding_a_field_needs_confirmation_and_names_its_users() {
     let (cluster, client) = start(&[], 0).await;
-    let iban = Field::new("iban", Type::Option(Type::String.into()));
+    let iban = Field::new("iban", Type::Option(Type::Tuple(vec![Type::String; 2]).into()));
     let [mut billing, mut unread] = [1, 2].map(|version| schema(version, &[]));
     billing.fields.push(iban.clone());
     unread.fields.push(iban);
@@ -43,11 +43,15 @@ async fn discarding_a_field_needs_confirmation_and_names_its_users() {
         let allow = Allow { breaking, data_loss, ..Allow::default() };
         client.functions().allowing(allow).upload(ITEM, component(&schema))
     };
-    for next in [schema(2, &[]), unread] {
+    let mut shortened = unread.clone();
+    shortened.previous.as_mut().unwrap().fields = billing.fields.clone();
+    shortened.fields[5].ty = Type::Tuple(vec![Type::String]);
+    for next in [schema(2, &[]), unread, shortened] {
         let text = "item.iban, which is also used by billing";
         assert_fails(upload(true, false, next).await, FailedPrecondition, text);
     }
     assert_fails(upload(false, true, schema(2, &[])).await, FailedPrecondition, "alias billing");
+    client.functions().upload("billing", component(&schema(1, &[]))).await.unwrap();
     upload(true, true, schema(2, &[])).await.unwrap();
 
     // A timer of the outdated alias waits for its deployment, and does not skip its run.
@@ -132,6 +136,12 @@ async fn deployment_by_another_principal_keeps_the_key_scope() {
     let staged = owner.call("item~0123456789abcdef", "put", "k", &["k".into()]).await;
     assert_fails(staged, PermissionDenied, "admin");
     assert_eq!(outsider.tables().jobs().await.unwrap(), []);
+
+    // A job protects the timers of other principals without naming them.
+    admin.functions().upload("private", component(&schema(4, &[]))).await.unwrap();
+    set_timer(&admin, "private", DAY_MS).await;
+    let error = upload(&owner, &schema(4, &["by_code"])).await.unwrap_err().to_string();
+    assert!(error.contains("pending timers") && !error.contains("private"), "{error}");
     cluster.stop().await;
 }
 
