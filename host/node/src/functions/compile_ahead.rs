@@ -21,10 +21,8 @@ use aspen_core::panic::contain;
 use aspen_core::state::Resident;
 use aspen_core::view::{HostError, View};
 use aspen_protocol::{Consistency, ErrorReply};
-use aspen_store::Runtime;
 use bytes::Bytes;
 use futures::future::join_all;
-use openraft::AsyncRuntime;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{COMPILE_AHEAD_WAIT, PARTS_POLL, PARTS_WAIT};
@@ -183,12 +181,18 @@ pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
         compiled.map_err(|error| {
             let reason = error.to_string();
             if !error.is_rejection() && !is_canceled() {
-tracing::warn!(component = %manifest.component, "cannot compile an upload: {reason}");
-}
+                let component = manifest.component;
+                tracing::warn!(%component, "cannot compile an upload: {reason}");
+            }
             if error.is_rejection() { bad(reason) } else { ErrorReply::Unavailable { reason } }
         })
     };
-    let checked = Runtime::spawn_blocking(check).await;
+    // openraft would use a detached thread. Shutdown waits only for tokio's own pool, and must not
+    // finish before this thread has killed the compiler process.
+    #[cfg(not(madsim))]
+    let checked = tokio::task::spawn_blocking(check).await;
+    #[cfg(madsim)]
+    let checked = Ok::<_, std::convert::Infallible>(check());
     drop(waiting);
     checked.map_err(|error| ErrorReply::Unavailable { reason: error.to_string() })?
 }
