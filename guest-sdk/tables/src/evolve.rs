@@ -50,6 +50,13 @@ pub enum Change {
     KeepIndex(Index),
     /// Rows are converted to this version, and all indexes are rebuilt.
     Migrate(u32),
+    /// The component has a migration function, but the table has this version already.
+    SkipMigration(u32),
+    /// The component adds a field and omits another one of the same type.
+    PossibleRename {
+        from: String,
+        to: String,
+    },
 }
 
 /// Returns the changes that registering `declared` makes.
@@ -94,7 +101,10 @@ impl Change {
     }
 
     fn is_note(&self) -> bool {
-        matches!(self, Self::KeepField(_) | Self::KeepType(_) | Self::KeepIndex(_))
+        matches!(
+            self,
+            Self::KeepField(_) | Self::KeepType(_) | Self::KeepIndex(_) | Self::SkipMigration(_)
+        )
     }
 }
 
@@ -167,10 +177,17 @@ impl Descriptor {
         let previous = declared.previous.as_ref().filter(|_| declared.version > self.version);
         let migrates = previous.is_some();
         let unread = previous.map_or(vec![], |it| self.omitted(&it.fields));
+        let omitted = self.omitted(&declared.fields);
         let mut changes = vec![];
         for new in &declared.fields {
             let Some(old) = self.field_of(new) else {
                 changes.push(Change::AddField(new.clone()));
+                if let Some(old) = omitted.iter().find(|old| old.ty == new.ty && !migrates) {
+                    changes.push(Change::PossibleRename {
+                        from: old.name.clone(),
+                        to: new.name.clone(),
+                    });
+                }
                 continue;
             };
             if new.renamed_from.contains(&old.name) {
@@ -183,7 +200,7 @@ impl Descriptor {
             }
             changes.extend(unread.contains(&old).then(|| Change::ResetField(old.clone())));
         }
-        let omitted = self.omitted(&declared.fields).into_iter().cloned();
+        let omitted = omitted.into_iter().cloned();
         changes.extend(omitted.map(if migrates { Change::DropField } else { Change::KeepField }));
         let is_same = |old: &Index, new| *old == self.index_of(&declared.fields, new);
         let stored = || self.indexes.iter().map(|it| it.index.clone());
@@ -191,7 +208,8 @@ impl Descriptor {
         changes.extend(omitted.map(if migrates { Change::DropIndex } else { Change::KeepIndex }));
         let added = declared.indexes.iter().filter(|new| !stored().any(|old| is_same(&old, new)));
         changes.extend(added.cloned().map(Change::AddIndex));
-        changes.extend(migrates.then_some(Change::Migrate(declared.version)));
+        let migration = if migrates { Change::Migrate } else { Change::SkipMigration };
+        changes.extend(declared.previous.as_ref().map(|_| migration(declared.version)));
         changes
     }
 
@@ -261,7 +279,10 @@ impl Descriptor {
             let Some(old) = self.field_of(new).map(|it| &it.name) else { continue };
             let mut found = new.names().filter_map(|name| field(&self.fields, name).ok());
             if let Some(other) = found.find(|it| it.name != *old) {
-                return Some(format!("{} cannot be renamed to {old}, which exists", other.name));
+                return Some(format!(
+                    "{} cannot be renamed to {old}, which exists; merge them in a migration",
+                    other.name
+                ));
             }
             if seen.contains(&old) {
                 return Some(format!("a former name of {old} cannot be reused; choose another"));
@@ -392,6 +413,12 @@ impl Display for Change {
             Self::AddIndex(index) => write!(f, "build {index}"),
             Self::DropIndex(index) => write!(f, "drop {index}"),
             Self::KeepIndex(index) => write!(f, "keep {index}, which is not declared"),
+            Self::SkipMigration(version) => {
+                write!(f, "already has version {version}, so the migration function does not run")
+            }
+            Self::PossibleRename { from, to } => {
+                write!(f, "{to} does not get the values of {from}; a rename needs `renamed_from`")
+            }
             Self::Migrate(version) => write!(f, "migrate rows to version {version}"),
         }
     }

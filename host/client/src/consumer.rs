@@ -305,7 +305,8 @@ impl Consumer {
                     let position = parse_cursor(cursor.value.as_bytes())?;
                     if position.cluster() != self.client.cluster_id() {
                         return Err(Error::precondition(
-                            "consumer is paused after a restore or an import; run `aspen cluster unpause`",
+                            "consumer is paused after a restore or an import; run \
+                             `aspen cluster unpause`",
                         ));
                     }
                     WatchFrom::Token(position)

@@ -147,24 +147,30 @@ fn run_has_only_the_roles_that_its_author_had_and_still_has() {
 }
 
 #[test]
-fn timer_fails_on_revocation_or_a_quota_and_can_be_retried() {
+fn timer_fails_on_revocation_and_backs_off_at_a_quota() {
     let mut shard = Shard::new();
     let quota = |limit| Command::SetQuota { prefix: "l*".parse().unwrap(), limit };
     shard.run(quota(Some(QuotaLimit { keys: Some(0), bytes: None })));
     shard.set("t", "append");
-    for (scope, words) in [(None, "was removed"), (Some(eve(&[])), "quota exceeded")] {
+    let fail = |shard: &mut Shard, scope, words| {
         shard.fire(TimerRun { scope, ..shard.next_run() });
         let timer = shard.timers(true).remove(0);
         assert!(timer.last.as_ref().unwrap().error().unwrap().contains(words), "{timer:?}");
-        let end = Timestamp::new(TIMER_DUE_MS_MAX);
-        assert_eq!(TimerQueue::first_run(&shard.model, end).unwrap(), None);
-        for existed in [true, false] {
-            assert_eq!(
-                shard.run(Command::RetryTimer(timer.id())),
-                Outcome::TimerChanged { existed }
-            );
-        }
+        timer
+    };
+    let timer = fail(&mut shard, None, "was removed");
+    let end = Timestamp::new(TIMER_DUE_MS_MAX);
+    assert_eq!(TimerQueue::first_run(&shard.model, end).unwrap(), None);
+    for existed in [true, false] {
+        assert_eq!(shard.run(Command::RetryTimer(timer.id())), Outcome::TimerChanged { existed });
     }
+    let mut delays = vec![];
+    for _ in 0..8 {
+        let timer = fail(&mut shard, Some(eve(&[])), "quota exceeded");
+        delays.push(timer.due.since(timer.last.unwrap().time) / 1000);
+        shard.clock = timer.due.get() - 1_000;
+    }
+    assert!(delays.is_sorted() && matches!(delays[..], [1, 2..8, .., 60, 60]), "{delays:?}");
     shard.run(quota(None));
     assert!(matches!(shard.fire(shard.next_run()), Outcome::Returned { .. }));
 }

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use aspen_client::tables::Job;
+use aspen_client::tables::{Job, TableErrorKind};
 use aspen_client::{Client, Error, ErrorKind, Profiles, TimerFilter, TimerState, Timestamp};
 use aspen_core::access::{AccessList, Permission, Principal};
 use aspen_protocol::NodeMetrics;
@@ -74,7 +74,10 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         advice.extend(paused(client).await);
         let jobs = client.tables().jobs().await?;
         problems.extend(background_problems(&jobs, &metrics, now()));
-        advice.extend(jobs.iter().filter(|job| job.is_running()).map(job_text));
+        problems.extend(outdated_aliases(client).await?);
+        advice.extend(
+            jobs.iter().filter(|job| job.is_running() && job.failure.is_none()).map(job_text),
+        );
     }
     advice.extend(diagnosis.nodes.iter().copied().filter_map(timing::advice));
     advice.extend(zones::advice(&diagnosis));
@@ -100,6 +103,26 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
     }
 }
 
+/// Reports the aliases that a migration has left behind.
+async fn outdated_aliases(client: &Client) -> Result<Vec<String>, Error> {
+    let tables = match client.tables().list().await {
+        Ok(tables) if !tables.is_empty() => tables,
+        Err(error) if error.kind() != ErrorKind::PermissionDenied => {
+            return Ok(vec![format!("cannot list the tables: {error}")]);
+        }
+        _ => return Ok(vec![]),
+    };
+    let mut problems = vec![];
+    for (alias, schema) in client.tables().declarations().await? {
+        let table = tables.iter().find(|it| it.name == schema.name && it.is_live());
+        let error = table.and_then(|table| table.admit(&schema).err());
+        if let Some(error) = error.filter(|it| it.kind() == TableErrorKind::Schema) {
+            problems.push(format!("alias {alias} needs a deployment: {error}"));
+        }
+    }
+    Ok(problems)
+}
+
 /// Reports the jobs and timers that fail or make no progress.
 fn background_problems(jobs: &[Job], metrics: &[&NodeMetrics], now: Timestamp) -> Vec<String> {
     let mut problems = vec![];
@@ -109,7 +132,7 @@ fn background_problems(jobs: &[Job], metrics: &[&NodeMetrics], now: Timestamp) -
     }
     for job @ Job { id, .. } in Job::unresolved(jobs, now) {
         problems.push(format!(
-            "{job} has failed: see `aspen table jobs {id}`, and deploy again or dismiss it with \
+            "{job} has failed: see `aspen table jobs {id}`, then correct it or dismiss it with \
              `aspen table cancel {id}`"
         ));
     }

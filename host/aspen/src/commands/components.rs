@@ -139,11 +139,16 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     let manifest =
         check(&bytes).map_err(|error| Failure::usage(format!("{}: {error}", file.display())))?;
     warn(&bytes, &manifest);
-    compatibility.check(client, name, &manifest, Some(&bytes)).await?;
+    let compatible = compatibility.check(client, name, &manifest, Some(&bytes)).await;
     let functions = client.functions().allowing(compatibility.allow());
     if *plan {
-        return print_plan(functions, name, &manifest, *json).await;
+        let planned = print_plan(functions, name, &manifest, *json).await;
+        if let (Err(first), Err(_)) = (&compatible, &planned) {
+            eprintln!("aspen: {}", first.message);
+        }
+        return planned.and(compatible);
     }
+    compatible?;
     signature.send(client, name, manifest.component).await?;
     let progress = SchemaProgress::new(*json);
     let sent = |UploadProgress { sent, total, .. }| {

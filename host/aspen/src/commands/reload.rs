@@ -167,7 +167,8 @@ impl Project {
             eprintln!("aspen: {}", failure.message);
             if failure.message.contains("--allow-") {
                 eprintln!(
-                    "aspen: to confirm, add the option to `aspen --connect {} upload {} --name {alias}`",
+                    "aspen: to confirm, add the option to `aspen --connect {} upload {} \
+                     --name {alias}`",
                     self.cluster.display(),
                     file.display()
                 );

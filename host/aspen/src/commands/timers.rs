@@ -197,8 +197,14 @@ async fn change(
     };
     let Some(name) = name else {
         let failed = client.timers().scan(TimerFilter { component: Some(component), failed: true });
-        // A timer that repeats or is being retried is still pending.
-        let failed = failed.try_filter(|it| std::future::ready(it.state == TimerState::Failed));
+        let failed = failed.try_filter(|timer| {
+            let is_selected = timer.state == TimerState::Failed
+                || (matches!(change, Change::Retry) && timer.retrying_since.is_some());
+            if !is_selected {
+                eprintln!("aspen: skipped {}, which will run again by itself", timer.name());
+            }
+            std::future::ready(is_selected)
+        });
         let each = async |timer: Timer| one(timer.name()).await.map(drop);
         return failed.err_into().try_for_each_concurrent(CONCURRENT_CHANGES, &each).await;
     };

@@ -11,7 +11,7 @@ use aspen_core::ids::{ComponentHash, ComponentRef, Name};
 use aspen_core::state::{Allow, Timer, TimerFilter, TimerState};
 use aspen_protocol::request;
 use aspen_tables::evolve::{self, Change, Plan};
-use aspen_tables::schema::Schema;
+use aspen_tables::schema::{Index, IndexKind, Schema};
 use futures::TryStreamExt;
 
 use super::catalog::PRIMARY;
@@ -70,10 +70,11 @@ impl Tables<'_> {
     }
 
     /// Fails, with every objection, if a deployment has effects that the deployer has not allowed.
+    /// Without the component's manifest, checks only the effects of its tables.
     pub(super) async fn check_dependents(
         self,
         deployment: Deployment<'_>,
-        manifest: &Manifest,
+        manifest: Option<&Manifest>,
         plans: &[Plan],
     ) -> Result<(), Error> {
         let mut objections = vec![];
@@ -82,7 +83,9 @@ impl Tables<'_> {
             self.check_table(deployment, plan, &mut objections, &mut timers).await?;
         }
         if !deployment.allow.failing_timers {
-            timers.extend(self.incompatible_timers(deployment.alias, &manifest.functions).await?);
+            if let Some(Manifest { functions, .. }) = manifest {
+                timers.extend(self.incompatible_timers(deployment.alias, functions).await?);
+            }
             objections.extend(timer_objection(&timers));
         }
         if objections.is_empty() { Ok(()) } else { Err(Error::precondition(objections.join("\n"))) }
@@ -142,16 +145,27 @@ impl Tables<'_> {
                 used.map(|used| format!(", which is also used by {used}")).unwrap_or_default()
             ));
         }
+        for change in changes.iter().filter(|_| !allow.data_loss) {
+            if let Change::DropIndex(index @ Index { kind: IndexKind::Unique, name, .. }) = change
+                && let Some(used) =
+                    list(aliases(&|it| it.indexes.iter().any(|it| it.name == *name)))
+            {
+                objections.push(format!(
+                    "the migration would stop enforcing {index} of {table}, which is declared by \
+                     {used}; declare it too, or confirm with --allow-data-loss"
+                ));
+            }
+        }
         let outdated = list(aliases(&|schema| schema.version < target.version));
         if let Some(others) = outdated.filter(|_| migrates && !allow.breaking) {
             objections.push(format!(
-                "migrating table {table} would break alias {others} until it also declares version \
-                 {}; confirm with --allow-breaking, and deploy that alias next",
+                "migrating table {table} would break alias {others}; confirm with \
+                 --allow-breaking, and then deploy each of them with version {}",
                 target.version
             ));
         }
         if let Some(index) = global {
-            let reason = format!("a timer cannot update the global index {index} of {table}");
+            let reason = format!("it fails if it changes the global index {index} of {table}");
             for user in aliases(&|_| true).into_iter().chain([alias]) {
                 let component = ComponentRef::Name(user.clone());
                 timers.extend(self.find_timers(component, &|_| Some(reason.clone())).await?);

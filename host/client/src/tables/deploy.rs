@@ -40,7 +40,7 @@ impl Functions<'_> {
         let Some(tables) = self.tables else { return Ok(()) };
         let deployment = Deployment { alias: &to_name(alias)?, canary: None, allow: self.allow };
         let plans = tables.announce(&schemas(manifest)?).await?;
-        tables.check_dependents(deployment, manifest, &plans).await
+        tables.check_dependents(deployment, Some(manifest), &plans).await
     }
 }
 
@@ -66,10 +66,11 @@ impl Tables<'_> {
             return Ok(Prepared::Running(job));
         }
         let plans = self.announce(&schemas).await?;
+        self.check_dependents(deployment, manifest.as_ref(), &plans).await?;
         let has_changes = plans.iter().any(|plan| plan.target.is_some());
         let needs_staging = match &manifest {
             _ if has_changes => true,
-            Some(it) => self.check_dependents(deployment, it, &plans).await.map(|()| false)?,
+            Some(_) => false,
             // The tables may change while the component compiles.
             None if !plans.is_empty() => true,
             // Only a node can read the component's functions.
@@ -121,7 +122,7 @@ impl Tables<'_> {
                 return Ok(Some(job));
             }
             let plans = self.plan(&schemas).await?;
-            self.check_dependents(deployment, &manifest, &plans).await?;
+            self.check_dependents(deployment, Some(&manifest), &plans).await?;
             let spec = JobSpec {
                 task: JobTask::Deploy { alias: alias.clone(), component, canary, allow },
                 tables: plans.into_iter().filter_map(|plan| Some(plan.target?.name)).collect(),

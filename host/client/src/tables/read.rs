@@ -276,7 +276,8 @@ impl Tables<'_> {
         let last = page.items.last().filter(|_| page.next.is_some());
         let next = last.map(|last| layout::cursor(&resolved.prefix, last.key.as_bytes()));
         let mut rows = vec![];
-        // Concurrent gets share messages, but each historical read holds one of a shard's few views.
+        // Concurrent gets share messages, but each historical read holds one of a shard's few
+        // views.
         for items in page.items.chunks(if at.historical().is_some() { 1 } else { INDEX_PAGE_ROWS })
         {
             let index = resolved.index.as_ref();

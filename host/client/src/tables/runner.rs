@@ -35,8 +35,11 @@ use crate::handles::Tables;
 use crate::options::{ReadAt, ScanOptions};
 use crate::scan::Scan;
 
-/// Number of keys between two checkpoints.
-const CHUNK_KEYS: usize = 4096;
+/// The bounds of the number of keys between two checkpoints. For rows, the number doubles as long
+/// as they take less than [`CHUNK_TIME`], so that a slow migration function still shows progress.
+const CHUNK_KEYS_MIN: usize = 128;
+const CHUNK_KEYS_MAX: usize = 4096;
+const CHUNK_TIME: Duration = Duration::from_secs(3);
 
 /// A pass over the changed rows that is this short leaves few enough of them to pause writes.
 const CAUGHT_UP: Duration = Duration::from_millis(100);
@@ -61,6 +64,7 @@ struct Runner<'a> {
     manifest: Option<Manifest>,
     /// The number of pauses that were too short.
     attempts: u32,
+    chunk_rows: usize,
 }
 
 impl<'a> Tables<'a> {
@@ -70,7 +74,16 @@ impl<'a> Tables<'a> {
     /// Fails if the job's record is unavailable. The job must then be run again.
     #[doc(hidden)]
     pub fn run_job(self, job: Job) -> BoxFuture<'a, Result<Job, Error>> {
-        Runner { tables: self, job, descriptors: vec![], manifest: None, attempts: 0 }.run().boxed()
+        Runner {
+            tables: self,
+            job,
+            descriptors: vec![],
+            manifest: None,
+            attempts: 0,
+            chunk_rows: CHUNK_KEYS_MIN,
+        }
+        .run()
+        .boxed()
     }
 }
 
@@ -182,7 +195,7 @@ impl Runner<'_> {
                 self.check_empty(name).await?;
             }
         }
-        match self.tables.check_dependents(deployment, &manifest, &plans).await {
+        match self.tables.check_dependents(deployment, Some(&manifest), &plans).await {
             Err(it) if it.kind() == ErrorKind::FailedPrecondition && !self.job.owner.is_admin() => {
                 return Err(Error::precondition(
                     "the change would break aliases or pending timers; `aspen upload --plan` names \
@@ -342,7 +355,7 @@ impl Runner<'_> {
 
     async fn delete(&mut self, table: &Descriptor, range: KeyRange) -> Result<(), Error> {
         let mut scan = self.scan(range).await?;
-        while let Some(keys) = next_chunk(&mut scan).await? {
+        while let Some(keys) = next_chunk(&mut scan, CHUNK_KEYS_MAX).await? {
             let rejected =
                 self.tables.rewrite(&table.name, &Clean(table), tasks(&keys)).await?.pop();
             if let Some((_, error)) = rejected {
@@ -371,7 +384,8 @@ impl Runner<'_> {
             }
             let Some(range) = self.up_to_last_key(range).await? else { continue };
             let mut scan = self.scan(range).await?;
-            while let Some(chunk) = next_chunk(&mut scan).await? {
+            while let Some(chunk) = next_chunk(&mut scan, self.chunk_rows).await? {
+                let started = Instant::now();
                 let rows: Vec<_> =
                     chunk.iter().map(|it| layout::sibling(&table.name, ROWS, it)).collect();
                 let rejections = self.tables.rewrite(&table.name, &work, tasks(&rows)).await;
@@ -380,6 +394,9 @@ impl Runner<'_> {
                     return Ok(0);
                 } else if !rejections.is_empty() {
                     return Err(self.rejected(&work, &rows, rejections).await?);
+                }
+                if rows.len() == self.chunk_rows && started.elapsed() < CHUNK_TIME {
+                    self.chunk_rows = (2 * rows.len()).min(CHUNK_KEYS_MAX);
                 }
                 count += rows.len();
                 self.job.rows = self.job.rows.saturating_add(rows.len() as u64);
@@ -518,8 +535,8 @@ fn part(table: &Descriptor, part: &str) -> KeyRange {
     KeyRange::prefix(layout::prefix(&table.name, part))
 }
 
-async fn next_chunk(scan: &mut Scan) -> Result<Option<Vec<Vec<u8>>>, Error> {
-    let keys = scan.take(CHUNK_KEYS).map_ok(|item| item.key.as_bytes().to_vec());
+async fn next_chunk(scan: &mut Scan, limit: usize) -> Result<Option<Vec<Vec<u8>>>, Error> {
+    let keys = scan.take(limit).map_ok(|item| item.key.as_bytes().to_vec());
     Ok(Some(keys.try_collect::<Vec<_>>().await?).filter(|keys| !keys.is_empty()))
 }
 

@@ -50,7 +50,8 @@ impl Deploy<'_> {
         let Context { time, caller, .. } = *self.context;
         let target = |deployer| Ok(Some(AliasTarget { component, time, caller, deployer }));
         let find = |alias: Option<&Alias>| {
-            alias?.targets().filter(|it| it.component == component).last().cloned()
+            let canary = alias?.canary.iter().map(|canary| &canary.target);
+            alias?.history.iter().rev().chain(canary).find(|it| it.component == component).cloned()
         };
         let before = state.alias(&name.base())?;
         let mut deployer = self.tenant.cloned().map(Box::new);

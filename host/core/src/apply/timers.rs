@@ -59,15 +59,19 @@ pub fn cancel<S: State>(
     change(state, context, id, |key, _| Some(WriteOp::Delete { key }))
 }
 
-/// Makes a failed timer pending. It keeps its author and its due time, which has passed.
+/// Makes a failed timer pending, or ends the backoff of a run. The timer keeps its author and its
+/// due time, which has passed.
 pub fn retry<S: State>(
     state: &mut S,
     context: &Context,
     id: &TimerId,
 ) -> Result<Effect, HostError> {
     change(state, context, id, |_, timer| {
+        if let Some(due) = timer.retrying_since {
+            return Some(Timer { due, ..timer }.to_write());
+        }
         let has_failed = timer.state == TimerState::Failed;
-        has_failed.then(|| Timer { state: TimerState::Pending, ..timer }.to_write())
+        has_failed.then(|| Timer { state: TimerState::Pending, last: None, ..timer }.to_write())
     })
 }
 

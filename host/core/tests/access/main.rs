@@ -225,6 +225,7 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
             vec!["dry-run:shop:sell"],
         ),
         (Request::Components, vec![]),
+        (Request::Jobs { shard }, vec![]),
         (Request::Describe { component: "shop".parse().unwrap() }, vec!["call:shop:sell"]),
         (Request::History { name: name("shop") }, vec!["deploy:shop"]),
         (Request::Component { component: hash(), offset: 0 }, vec!["backup"]),

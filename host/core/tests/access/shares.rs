@@ -200,7 +200,7 @@ fn function_touches_only_the_keys_of_its_deployer() {
     deploy(shard, &["*"], &[]);
     assert!(is_refused(shard, call_by_name("mine")), "a write");
     upload(shard, "mine", "newer");
-    assert!(shard.model.alias(&name("mine")).unwrap().unwrap().current().deployer.is_none());
+    assert!(is_refused(shard, call_by_name("mine")), "an administrator's upload");
     shard.run(Command::Point {
         name: name("mine"),
         component: ComponentHash::of(b"code"),

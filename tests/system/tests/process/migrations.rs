@@ -68,6 +68,13 @@ fn process_doctor_reports_a_failed_migration_until_it_is_dismissed() {
     node.fails("table jobs 2", 1, r#"row {"shop": "s0", "id": 0}"#);
     node.does("table cancel 2");
     node.does("cluster doctor");
+
+    let other = |indexes| upload(&node, &schema(2, indexes)) + "-other --allow-breaking";
+    node.fails(&other(&[]), 1, "by_code (code) of item, which is declared by item;");
+    node.does(&other(&INDEXES));
+    assert!(node.run(&["cluster", "doctor"]).1.contains("alias item needs a deployment"));
+    assert!(node.does(&upload(&node, &schema(2, &[]))).contains("function does not run"));
+    node.does("cluster doctor");
 }
 
 #[test]

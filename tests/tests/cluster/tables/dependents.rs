@@ -58,7 +58,7 @@ async fn discarding_a_field_needs_confirmation_and_names_its_users() {
     let due = set_timer(&client, "billing", 0).await;
     wait_for_timer(&client, true, |timer| timer.retrying_since.is_some()).await;
     client.functions().upload("billing", component(&schema(2, &[]))).await.unwrap();
-    let timer = wait_for_timer(&client, false, |timer| !timer.has_failed()).await;
+    let timer = wait_for_timer(&client, false, |it| it.last.is_some() && !it.has_failed()).await;
     assert_eq!((timer.due, audit(&client).await.unwrap().len()), (due.after(DAY_MS), 1));
     cluster.stop().await;
 }
@@ -99,6 +99,7 @@ async fn timer_is_retried_at_a_quota_and_never_reinterpreted() {
     set_quota(&client, "{s1}/*", Some(0)).await;
     let due = set_timer(&client, ITEM, 0).await;
     wait_for_timer(&client, true, |timer| timer.runs > 1).await;
+    assert!(client.timers().retry(ITEM, "{s1}/daily").await.unwrap());
     let metrics = client.admin().metrics().await.remove(0).1.unwrap();
     assert_eq!(metrics.activity.timers.failed, 1);
 
@@ -111,7 +112,7 @@ async fn timer_is_retried_at_a_quota_and_never_reinterpreted() {
 
     upload(&client, &schema(1, &[])).await.unwrap();
     client.timers().retry(ITEM, "{s1}/daily").await.unwrap();
-    let timer = wait_for_timer(&client, false, |timer| !timer.has_failed()).await;
+    let timer = wait_for_timer(&client, false, |it| it.last.is_some() && !it.has_failed()).await;
     assert_eq!((timer.due, audit(&client).await.unwrap().len()), (due.after(DAY_MS), 1));
     cluster.stop().await;
 }

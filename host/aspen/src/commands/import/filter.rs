@@ -1,7 +1,7 @@
 //! [`Filter`]: holds back the imported keys whose meaning depends on the cluster.
 //!
 //! Guarantees that an import never writes to an existing table, never moves an existing consumer,
-//! and reports each key that it leaves out.
+//! and reports each key that it skips.
 
 use std::collections::BTreeMap;
 
@@ -73,8 +73,8 @@ impl Filter {
             format!("{key} was skipped; the consumer keeps its position")
         } else {
             format!(
-                "{key} was imported; a consumer from another cluster is paused until you run `aspen \
-                 cluster unpause`, and then receives the imported keys as changes"
+                "{key} was imported; a consumer from another cluster is paused until you run \
+                 `aspen cluster unpause`, and then receives the imported keys as changes"
             )
         });
         Ok(!exists)

@@ -66,6 +66,8 @@ struct Progress {
     rejected: usize,
     /// The fields that some written rows lacked.
     omitted: BTreeSet<String>,
+    /// The version of the rows that did not state one; 0 if there were none.
+    assumed_version: u32,
     is_partial: bool,
 }
 
@@ -84,8 +86,14 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
         let _ = read.map_err(|reason| sender.blocking_send(Err(reason)));
     });
     let bar = progress_bar("{spinner} {human_pos} rows, {per_sec}");
-    let mut progress =
-        Progress { bar, written: 0, rejected: 0, omitted: BTreeSet::new(), is_partial: false };
+    let mut progress = Progress {
+        bar,
+        written: 0,
+        rejected: 0,
+        assumed_version: 0,
+        omitted: BTreeSet::new(),
+        is_partial: false,
+    };
     let import = async {
         while let Some(batch) = batches.recv().await {
             let invalid = |reason| Failure::usage(format!("{}: {reason}", file.display()));
@@ -95,9 +103,14 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
     };
     interruptible(import, "interrupted").await??;
     progress.is_partial = false;
-    let Progress { written, rejected, .. } = progress;
+    let Progress { written, rejected, assumed_version, .. } = progress;
     let omitted = Vec::from_iter(std::mem::take(&mut progress.omitted)).join(", ");
     drop(progress);
+    if assumed_version > 1 {
+        eprintln!(
+            "aspen: note: rows without {VERSION_FIELD} are taken as version {assumed_version}"
+        );
+    }
     if !omitted.is_empty() {
         let kept = if options.upsert { ", and existing rows kept their values" } else { "" };
         eprintln!("aspen: note: some rows omit {omitted}; new rows have null or the default{kept}");
@@ -150,6 +163,7 @@ async fn write(
                 omitted.push(Vec::from_iter(absent.map(|field| &field.name)));
                 // A migration during the import must not reinterpret the remaining rows.
                 if !has(VERSION_FIELD) {
+                    progress.assumed_version = table.version;
                     row.push((VERSION_FIELD.into(), table.version.into()));
                 }
                 lines.push(line);
@@ -169,11 +183,14 @@ async fn write(
     progress.rejected += rejections.len();
     progress.bar.set_position(progress.written as u64);
     progress.bar.suspend(|| {
-        for (line, reason) in rejections {
-            if options.json {
-                print_json(&json!({ "line": line, "error": reason }))?;
-            } else {
-                eprintln!("line {line}: {reason}");
+        // Adjacent lines with the same reason share a message.
+        let is_run = |a: &(u64, String), b: &(u64, String)| a.0 + 1 == b.0 && a.1 == b.1;
+        for run in rejections.chunk_by(|a, b| !options.json && is_run(a, b)) {
+            let (line, reason) = &run[0];
+            match run {
+                _ if options.json => print_json(&json!({ "line": line, "error": reason }))?,
+                [_, .., (last, _)] => eprintln!("lines {line} to {last}: {reason}"),
+                _ => eprintln!("line {line}: {reason}"),
             }
         }
         Ok(())
