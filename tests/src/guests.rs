@@ -71,7 +71,9 @@ pub fn copy_macros(target: &Path) {
         let copied =
             Command::new("cp").arg("-pR").arg(examples.join("release/.")).arg(&half).status();
         assert!(copied.unwrap().success());
-        fs::rename(half, macros).unwrap();
+        // A concurrent build may have created the directory; it then compiles the macros itself.
+        let renamed = fs::rename(half, &macros);
+        assert!(macros.exists(), "{renamed:?}");
     }
 }
 

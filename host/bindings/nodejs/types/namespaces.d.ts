@@ -24,8 +24,7 @@ export class Functions {
      * Returns a component's function signatures in WIT syntax, and refreshes their cache.
      *
      * @param {string} component
-     * @param {Abortable & { allowBreaking?: boolean, allowDataLoss?: boolean,
-     *   allowFailingTimers?: boolean }} [options]
+     * @param {Abortable} [options]
      * @param {[]} extra
      * @returns {Promise<string[]>}
      */

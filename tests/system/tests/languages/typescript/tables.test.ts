@@ -98,8 +98,10 @@ test('counts and sums follow updates and deletes', async () => {
   await assert.rejects(shard.call('evaluate', `tables.cancel('f', 1n)`), /no such booking/);
   const { waiting, cents, newest } = await run(shard, ({ report }) => report('f'));
   assert.deepEqual([waiting, cents, newest.rows[0]?.seat], [3, 80n, '1A']);
-  const rest = run(shard, ({ bookings }) => bookings.revenue('f').range({ gt: 'held' }).sum());
+  const rest = run(shard, ({ bookings }) => bookings.revenue('f', 'waiting').sum());
   assert.equal(await rest, 120n);
+  const range = run(shard, ({ bookings }) => bookings.revenue('f').range({ gt: 'held' }).sum());
+  await assert.rejects(range, /an enum has no ranges/);
 });
 
 test('cursor resumes in a later call, and the last page has none', async () => {
