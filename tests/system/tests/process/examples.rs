@@ -140,7 +140,8 @@ fn process_typescript_function_behaves_the_same_in_tests_and_on_a_node() {
         run_in(directory, ASPEN, &[&["--connect", dir.to_str().unwrap()], args].concat())
     };
     add_old_passengers(directory, &dir);
-    let (code, _, warnings) = aspen(&["upload", "typescript/typescript.wasm", "--name", "ts"]);
+    let (code, _, warnings) =
+        aspen(&["upload", "typescript/typescript.wasm", "--name", "ts", "--allow-data-loss"]);
     assert_eq!(code, Some(0), "{warnings}");
     assert!(!warnings.contains("JavaScript"), "{warnings}");
     let (_, rows, errors) = aspen(&["table", "export", "passenger"]);
