@@ -27,7 +27,7 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .NOTPARALLEL:
 .PHONY: help demo test sim test-system setup test-all golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
-  system-tools guest-toolchain
+  bench-tpcc system-tools guest-toolchain
 
 help:
 	@sed -n 's/^## \{0,1\}//p' Makefile
@@ -115,6 +115,12 @@ dependencies:
 ##                ARGS="put failover" selects benchmarks, and ARGS=--help lists them
 bench: guest-toolchain
 	python3 benches/suite run $(if $(BASE),--base $(BASE)) $(ARGS)
+
+##   bench-tpcc   compare with PostgreSQL on examples/tpcc, and write docs/tpcc.md
+bench-tpcc: guest-toolchain
+	cargo build --release --locked --workspace --bin aspen --bin aspen-load
+	python3 benches/suite tpcc --aspen target/release/aspen --load target/release/aspen-load \
+		--build "commit $$(release/commit), release profile" $(ARGS)
 
 ##
 ## Release artifacts and published results (LTO and PGO; PGO=0 halves the build time):

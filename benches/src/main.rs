@@ -5,6 +5,8 @@
 
 mod workload;
 
+mod tpcc;
+mod tpcc_calls;
 mod bulk;
 mod usage;
 
@@ -20,6 +22,7 @@ use aspen_client::{Client, Val};
 use tokio_real::task::JoinSet;
 
 use crate::site::{Site, account, client_runtime};
+use crate::tpcc::{TPCC_OPTIONS, Terminal};
 use crate::usage::report;
 use crate::workload::{
     Arguments, Failure, Load, OPENING_BALANCE, OPTIONS, Operation, Options, join, key, value,
@@ -31,7 +34,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const USAGE: &str = "\
 usage: aspen-load put|get|transfer|query [OPTION VALUE]...
        aspen-load fill-keys|fill-accounts|audit-keys|audit-accounts --connect FILE [--keys NUMBER]
-       aspen-load watch-key --connect FILE
+       aspen-load watch-key|tpcc --connect FILE
        aspen-load SCENARIO [--seconds NUMBER]
   --connect      use the cluster in this ticket file, and print JSON [default: a new, filled one]
   --nodes        number of nodes in a new cluster: 1, 3 or 5 [default: 3]
@@ -51,16 +54,17 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), Failure> {
-    let usage = || format!("{USAGE}{OPTIONS}\nscenarios:{}", scenarios::help());
+    let usage = || format!("{USAGE}{OPTIONS}{TPCC_OPTIONS}\nscenarios:{}", scenarios::help());
     let mut arguments = Arguments::read().ok_or_else(usage)?;
     if let Some(scenario) = scenarios::find(&arguments.command) {
         return scenario(arguments.options().ok_or_else(usage)?);
     }
     if let Some(path) = arguments.given.remove("--connect") {
+        let terminal = Terminal::new(&mut arguments).ok_or_else(usage)?;
         let options = arguments.options().ok_or_else(usage)?;
         let ticket = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
         let runtime = client_runtime()?;
-        let task = runtime.spawn(on_existing(ticket, arguments.command, options));
+        let task = runtime.spawn(on_existing(ticket, arguments.command, options, terminal));
         println!("{}", runtime.block_on(task)??);
         return Ok(());
     }
@@ -70,12 +74,18 @@ fn run() -> Result<(), Failure> {
     on_new(&Site::start(nodes, shards)?, operation, options)
 }
 
-async fn on_existing(ticket: String, command: String, options: Options) -> Result<String, Failure> {
+async fn on_existing(
+    ticket: String,
+    command: String,
+    options: Options,
+    terminal: Terminal,
+) -> Result<String, Failure> {
     let mut clients = vec![];
     for _ in 0..options.connections {
         clients.push(Client::connect(&ticket).await?);
     }
     let result = match command.as_str() {
+        "tpcc" => terminal.run(options, clients.clone()).await?,
         "watch-key" => bulk::watch(&clients[0], &Client::connect(&ticket).await?).await?,
         name if name.contains('-') => bulk::run(&clients[0], name, options.keys).await?,
         name => Load::new(Operation::parse(name)?, options).run(clients.clone()).await?,

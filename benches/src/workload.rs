@@ -286,7 +286,7 @@ fn weight(number: u64) -> u64 {
 }
 
 /// SplitMix64 (Steele, Lea and Flood, 2014): maps a counter to a reproducible random number.
-fn spread(n: u64) -> u64 {
+pub fn spread(n: u64) -> u64 {
     let mut z = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

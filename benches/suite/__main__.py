@@ -16,8 +16,11 @@ import pages
 import peers
 import revisions
 import scale
+import tpcc
 import train
 from system import ROOT, Failure, describe, log
+
+BENCHMARKS = {"peers": peers, "scale": scale, "tpcc": tpcc}
 
 
 def parse():
@@ -53,15 +56,24 @@ def parse():
         ("--seconds", positive(float), 5, "duration of a concurrent workload"),
     ]
     comparison = [
-        *rounds,
         ("--peers", path, None, "directory of the other stores' binaries [default: install them]"),
         ("--peer-load", path, None, "their load generator [default: build it]"),
-        ("--bank", path, None, "the component of examples/bank [default: build it]"),
     ]
     command(
-        "peers", "compare Aspen with etcd, Valkey and PostgreSQL", *common, *comparison,
+        "peers", "compare Aspen with etcd, Valkey and PostgreSQL", *common, *rounds, *comparison,
+        ("--bank", path, None, "the component of examples/bank [default: build it]"),
         ("--keys", positive(int), 100_000, "number of keys, and of accounts"),
     )
+    command(
+        "tpcc", "compare Aspen with PostgreSQL on a workload derived from TPC-C",
+        *common, *comparison, rounds[0],
+        ("--seconds", positive(float), 30, "duration of a run"),
+        ("--warehouses", positive(int), 4, "number of warehouses"),
+        ("--percent", positive(int), 100, "share of the specified customers and items"),
+        ("--mix", str, "local", "standard, or local for no remote transactions"),
+        ("--replicas", positive(int), 1, "number of nodes of each store"),
+        ("--shards", positive(int), 8, "number of shards"),
+    ).add_argument("--kill", action="store_true", help="add a run in which a leader is killed")
     command(
         "run", "measure the working tree, or compare it with a revision", data, *rounds,
         ("--base", str, None, "the Git revision to compare with"),
@@ -92,7 +104,7 @@ def parse():
 def measure(options):
     results, begun = describe(options), time.monotonic()
     with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:
-        benchmark = peers if options.command == "peers" else scale
+        benchmark = BENCHMARKS[options.command]
         results.update(benchmark.measure(options, Path(directory)))
     results["minutes"] = round((time.monotonic() - begun) / 60, 1)
     write(pages.results_file(options.output, options.command), json.dumps(results, indent=1) + "\n")
@@ -110,7 +122,7 @@ def main():
         with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:
             action(options, Path(directory))
         return
-    if options.command in ("peers", "scale"):
+    if options.command in BENCHMARKS:
         measure(options)
     for name, text in pages.generate(options.output):
         if options.command != "check":

@@ -21,11 +21,12 @@ def results_file(output, name):
 
 def generate(output):
     """Yields the name and text of each file that shows results."""
-    files = (results_file(output, name) for name in ("peers", "scale"))
-    peers, scale = (json.loads(it.read_text()) if it.exists() else None for it in files)
+    files = (results_file(output, name) for name in ("peers", "scale", "tpcc"))
+    peers, scale, tpcc = (json.loads(it.read_text()) if it.exists() else None for it in files)
     yield section("README.md", readme(peers) if peers else [])
     yield section("docs/performance.md", performance(peers) if peers else [])
     yield section("docs/operations/sizing.md", sizing(scale) if scale else [])
+    yield section("docs/tpcc.md", orders(tpcc) if tpcc else [])
     if peers:
         yield f"docs/{CHART}", chart(peers)
 
@@ -54,6 +55,31 @@ def provenance(results):
         "Measured on {date} in one run of {minutes} minutes ({build}). All servers **and** the "
         "client shared {cores} cores ({cpu}), {machine_gib} GiB of memory and one {filesystem} "
         "disk, on which a 4 KiB fsync took {fsync_ms} ms.").format(**results)
+
+
+def orders(results):
+    def row(name, value):
+        aspen, postgres = map(value, results["stores"])
+        return name, number(aspen), number(postgres), f"{aspen / postgres:.2f}"
+
+    def typical(name, value, mix=results["mix"]):
+        return row(name, lambda it: median(value(run) for run in it["runs"] if run["mix"] == mix))
+
+    rows = [
+        typical("transactions per second", lambda run: run["rate"]),
+        typical("server CPU per transaction, ms", lambda run: run["cpu_ms"]),
+        typical("server CPU per Stock-Level, ms", lambda run: run["cpu_ms"], "stock-level"),
+        row("terminals", lambda it: it["clients"][0]),
+        typical("New-Order p50, ms", lambda run: run["functions"]["new-order"]["p50_ms"]),
+        typical("New-Order p99, ms", lambda run: run["functions"]["new-order"]["p99_ms"]),
+        row("bytes per row, with indexes", lambda it: it["bytes"] / it["rows"]),
+        row("MB after loading", lambda it: it["bytes"] / 1e6),
+    ]
+    names = [f"{it['store']} {it['version']}" for it in results["stores"]]
+    setup = (
+        "The {mix} mix on {warehouses} warehouses with {percent}% of the population; replicas: "
+        "{replicas}, shards: {shards}. Medians of {rounds} runs of {seconds:g} s.")
+    return [setup.format(**results), table(["", *names, "ratio"], rows), provenance(results)]
 
 
 def samples(results, field, *cell):

@@ -65,7 +65,7 @@ def measure_cell(store, cell, number, trials):
     return result
 
 
-def install(options, directory):
+def install_peers(options):
     if not options.peers:
         prefix = ROOT / "target/tools/peers"
         options.peers = prefix / "bin"
@@ -78,6 +78,10 @@ def install(options, directory):
         build = ("build", "--release", "--locked", "--target-dir", ROOT / "target/peers")
         run("cargo", *build, cwd=ROOT / "benches/peers", stderr=None)
         options.peer_load = ROOT / "target/peers/release/peer-load"
+
+
+def install(options, directory):
+    install_peers(options)
     if not options.bank:
         log("building examples/bank")
         options.bank = directory / "bank.wasm"

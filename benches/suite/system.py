@@ -156,7 +156,7 @@ def describe(options):
         "filesystem": filesystem,
         "fsync_ms": fsync_ms(options.data),
         "load_average": round(os.getloadavg()[0], 1),
-        "keys": options.keys,
+        "keys": getattr(options, "keys", None),
         "seconds": options.seconds,
     }
 

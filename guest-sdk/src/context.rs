@@ -3,6 +3,8 @@
 //! Guarantees that every replica sees the same values. In native tests they come from
 //! [`crate::testing::Harness`].
 
+use aspen_tables::scalar::Timestamp;
+
 use crate::imports;
 
 /// Returns the revision that this call's writes will have. Faults in a cross-shard call, whose
@@ -15,6 +17,12 @@ pub fn revision() -> u64 {
 /// and never decreases.
 pub fn time_ms() -> u64 {
     imports::time_ms()
+}
+
+/// Returns [`time_ms`] as a timestamp.
+pub fn now() -> Timestamp {
+    Timestamp::from_timestamp_millis(time_ms() as i64)
+        .expect("an entry's time is before the year 10000")
 }
 
 /// Returns the random seed that the leader generated for this entry. Derive all randomness from it.

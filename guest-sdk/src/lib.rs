@@ -67,11 +67,15 @@ mod panic;
 /// has one such module, which also defines the structs and enums in the signatures.
 ///
 /// The options of `#[export(...)]` declare how a function is called:
-/// - `tag = flight`, `tag = order.customer` or `tag = "settings"`: the string or integer that
+/// - `tag = flight`, `tag = order.customer` or `tag = "settings"`: the string, integer or UUID that
 ///   selects the shard.
 /// - `read_only`: the function never writes, and runs as a query.
 /// - `cross_shard`: the function may access any shard.
 pub use aspen_guest_macros::component;
+#[doc(hidden)]
+pub use aspen_tables::scalar;
+pub use aspen_tables::scalar::{Decimal, Timestamp, Uuid};
+pub use aspen_tables::{chrono, rust_decimal, uuid};
 pub use table::{Column, Row, Table};
 #[doc(hidden)]
 pub use wit_bindgen;
@@ -129,6 +133,15 @@ macro_rules! bitflags {
 
         impl $crate::Column for $name {
             const TYPE: $crate::table::Json = <u32 as $crate::Column>::TYPE;
+
+            fn encode(&self, out: &mut $crate::table::Encoder) {
+                out.value(&u32::from(self.bits()));
+            }
+
+            fn decode(input: &mut $crate::table::Decoder<'_>) -> Self {
+                let flags = input.value::<u32>().try_into().ok().and_then(Self::from_bits);
+                flags.expect("a stored flag is unknown")
+            }
         }
 
         impl serde::Serialize for $name {

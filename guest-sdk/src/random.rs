@@ -19,6 +19,13 @@ pub fn fill(bytes: &mut [u8]) {
     }
 }
 
+/// Returns a new UUID of version 4, from [`fill`].
+pub fn uuid() -> aspen_tables::uuid::Uuid {
+    let mut bytes = [0; 16];
+    fill(&mut bytes);
+    aspen_tables::uuid::Builder::from_random_bytes(bytes).into_uuid()
+}
+
 /// The SplitMix64 increment, which makes consecutive states differ in half their bits.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 

@@ -39,6 +39,7 @@
 //! | `#[count(name = a)]`, `#[sum(name = a, of = b)]` | totals per group; `= a` may be omitted |
 //! | `#[index(name = a, global)]` | partitions any of these by `a` instead of by the tag |
 //! | `#[column(default = 0)]` | on a field: its value in rows that were written without it |
+//! | `#[column(precision = 12, scale = 2)]` | on a `Decimal`: its digits (at most 18) and places |
 //! | `#[column(renamed_from = "old")]` | on a field: its name in earlier releases |
 //!
 //! Besides the methods of [`Table`], the struct gets these functions:
@@ -46,18 +47,24 @@
 //! | function | result |
 //! |---|---|
 //! | `get(tag, key...)` | `Option<Self>` |
+//! | `get_many(keys)` | `Vec<Option<Self>>` for keys such as `(tag, id)`, in their order |
+//! | `get_fields(keys, fields)` | the same with only some fields, as in [`Select::fields`] |
 //! | `delete(tag, key...)` | true if the row existed |
 //! | `next_id(tag)` | `Result<u64, TableError>`: the next number of the tag's sequence |
 //! | `scan(tag)` | a [`Select`] in the order of the primary key |
 //! | `NAME(tag)` for each index | a [`Select`]; a global index takes its first field instead |
 
+mod codec;
 mod column;
 mod row;
+mod projection;
 mod select;
 
 pub use aspen_guest_macros::{Column, Row, Table};
 pub use aspen_tables::{TableError, TableErrorKind};
 
-pub use self::column::{Argument, Bytes, Column, Json};
-pub use self::row::{Decoder, Encoder, Row, Table, delete, get, migrate, next_id};
+pub use self::codec::{Decoder, Encoder};
+pub use self::column::{Argument, Bytes, Column, Json, Summand};
+pub use self::projection::{Field, Projection, Whole, get_many};
+pub use self::row::{Row, Table, delete, get, migrate, next_id};
 pub use self::select::{Groups, Select};

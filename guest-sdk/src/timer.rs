@@ -31,7 +31,7 @@ pub struct Call {
 /// If the arguments cannot be stored as a record; see [`crate::store::put_as`].
 #[track_caller]
 pub fn call(function: &str, args: impl Serialize) -> Call {
-    Call { function: function.into(), args: value::to_record(function.as_bytes(), &args) }
+    Call { function: function.into(), args: value::to_arguments(function, &args) }
 }
 
 /// Creates or replaces a timer that makes `call` at `at_ms`, in Unix milliseconds. The current call

@@ -29,6 +29,12 @@ pub(crate) fn to_record<T: Serialize + ?Sized>(key: &[u8], value: &T) -> Vec<u8>
     or_fail(cbor::to_bytes(value), "write", key, type_name::<T>())
 }
 
+/// Encodes the arguments of a timer.
+#[track_caller]
+pub(crate) fn to_arguments<T: Serialize>(function: &str, value: &T) -> Vec<u8> {
+    or_fail(cbor::arguments(value), "write", function.as_bytes(), type_name::<T>())
+}
+
 /// Decodes the value of `key` as JSON.
 #[track_caller]
 pub(crate) fn from_json<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> T {

@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 
 use aspen_guest::table::{Bytes, TableErrorKind};
 use aspen_guest::testing::Harness;
-use aspen_guest::{Column, Table, store};
+use aspen_guest::{Column, Decimal, Table, Timestamp, Uuid, store};
 use aspen_tables::schema::Schema;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 #[derive(Debug, Table)]
@@ -16,6 +15,8 @@ use serde_json::{Value as Json, json};
 #[index(by_ratio = (status, desc(ratio)))]
 #[unique(by_note = note, global)]
 #[sum(deltas = flag, of = delta)]
+#[index(by_price = (price, paid_at, token))]
+#[sum(prices, of = price)]
 struct Sample {
     group: String,
     id: u64,
@@ -32,22 +33,26 @@ struct Sample {
     pair: (u8, String),
     place: Place,
     payment: Payment,
+    #[column(precision = 18, scale = 2)]
+    price: Decimal,
+    rate: Decimal,
+    paid_at: Timestamp,
+    token: Uuid,
 }
 
-#[derive(Debug, Column, Serialize, Deserialize)]
+#[derive(Debug, Column)]
 enum Status {
     Waiting,
-    #[serde(rename = "Held")]
-    OnHold,
+    Held,
 }
 
-#[derive(Debug, Column, Serialize, Deserialize)]
+#[derive(Debug, Column)]
 struct Place {
     y: f32,
     x: i16,
 }
 
-#[derive(Debug, Column, Serialize, Deserialize)]
+#[derive(Debug, Column)]
 enum Payment {
     Cash,
     Card(u64),
@@ -67,12 +72,16 @@ fn samples() -> [Sample; 3] {
         flag: true,
         note: None,
         blob: Bytes(vec![]),
-        status: Status::OnHold,
+        status: Status::Held,
         labels: vec![String::new()],
         scores: BTreeMap::new(),
         pair: (0, String::new()),
         place: Place { y: 0.5, x: -1 },
         payment: Payment::Cash,
+        price: Decimal::new(-1, 2),
+        rate: Decimal::new(150, 2),
+        paid_at: "0001-01-01T00:00:00Z".parse().unwrap(),
+        token: Uuid::nil(),
     };
     let second = Sample {
         id: (1 << 53) + 1,
@@ -86,6 +95,10 @@ fn samples() -> [Sample; 3] {
         pair: (255, "x".into()),
         place: Place { y: 2.0, x: 0 },
         payment: Payment::Card((1 << 53) + 1),
+        price: "9999999999999999.99".parse().unwrap(),
+        rate: "7.9228162514264337593543950335".parse().unwrap(),
+        paid_at: "9999-12-31T23:59:59.999999Z".parse().unwrap(),
+        token: "0190b5a0-7d7d-7000-8000-0000000000ff".parse().unwrap(),
         ..first()
     };
     let third = Sample {
@@ -100,6 +113,10 @@ fn samples() -> [Sample; 3] {
         labels: vec!["a".into(), "b".into()],
         pair: (1, "y".into()),
         place: Place { y: -1.0, x: 1 },
+        price: Decimal::new(0, 2),
+        rate: Decimal::new(-3, 0),
+        paid_at: Timestamp::from_timestamp_micros(-1).unwrap(),
+        token: Uuid::max(),
         ..first()
     };
     [first(), second, third]
@@ -130,6 +147,31 @@ fn rows_are_stored_as_in_the_vector_and_read_back() {
     });
 }
 
+#[test]
+fn decimals_sort_by_value_and_sum_exactly() {
+    Harness::new().run(|| {
+        samples().iter().try_for_each(Table::insert).unwrap();
+        let low = Sample::by_price("g").range(..Decimal::ONE).map(|it| it.price.to_string());
+        assert_eq!(Vec::from_iter(low), ["-0.01", "0.00"]);
+        assert_eq!(Sample::prices("g").sum().to_string(), "9999999999999999.98");
+    });
+}
+
+#[test]
+fn excess_precision_is_rejected() {
+    let check = |change: fn(&mut Sample), expected: &str| {
+        let [mut row, ..] = samples();
+        change(&mut row);
+        let error = Harness::new().call(|| row.insert()).unwrap_err();
+        assert_eq!(error.kind(), TableErrorKind::Invalid);
+        assert!(error.to_string().contains(expected), "{error}");
+    };
+    check(|it| it.price = Decimal::new(1_005, 3), "price: 1.005 has more than 2 decimal places");
+    check(|it| it.price = Decimal::from(10_u64.pow(16)), "too large for decimal(18, 2)");
+    check(|it| it.paid_at = Timestamp::from_timestamp_nanos(1), "whole microseconds");
+    check(|it| it.paid_at = Timestamp::MAX_UTC, "paid_at: expected a timestamp");
+}
+
 #[derive(Debug, PartialEq, Table)]
 #[table(tag = list, key = id)]
 #[unique(by_rank = rank)]
@@ -143,6 +185,21 @@ fn entries(count: u64) -> Harness {
     let mut shard = Harness::new();
     shard.call(|| (1..=count).try_for_each(|id| Entry { list: 0, id, rank: id }.insert())).unwrap();
     shard
+}
+
+#[test]
+fn get_many_and_projections_keep_the_requested_order() {
+    entries(3).run(|| {
+        Entry { list: 0, id: 3, rank: 30 }.update().unwrap();
+        let keys = [(0, 3), (0, 9), (0, 1), (0, 3)];
+        let ranks = Entry::get_many(keys).into_iter().map(|row| Some(row?.rank));
+        assert_eq!(Vec::from_iter(ranks), [Some(30), None, Some(1), Some(30)]);
+        assert_eq!(Entry::get_fields(keys, |it| it.rank), [Some(30), None, Some(1), Some(30)]);
+        let pairs = Entry::by_rank(0).rev().fields(|it| (it.rank, it.id));
+        assert_eq!(Vec::from_iter(pairs), [(30, 3), (2, 2), (1, 1)]);
+        let many = Entry::get_many((0..3_000).rev().map(|id| (0, id)));
+        assert_eq!((many.len(), many.iter().position(Option::is_some)), (3_000, Some(2_996)));
+    });
 }
 
 #[test]

@@ -96,6 +96,17 @@ pub fn output(result: Option<Val>) -> Value {
     if bytes.is_empty() { Value::Null } else { Value::decode(&bytes).unwrap() }
 }
 
+/// Splits the output of a scan: whether more rows follow, and each cursor with its row.
+pub fn page(output: Value) -> (bool, Vec<(Value, Value)>) {
+    let parts = output.into_list().unwrap();
+    let [Value::Bool(more), Value::Bytes(cursors), Value::List(rows)] = &parts[..] else {
+        panic!("unexpected page {parts:?}")
+    };
+    let offset = |at: usize| u32::from_le_bytes(cursors.as_chunks().0[at]) as usize;
+    let cursor = |at| Value::Bytes(cursors[offset(at)..offset(at + 1)].into());
+    (*more, (0..rows.len()).map(cursor).zip(rows.clone()).collect())
+}
+
 /// Executes an operation on the shard of the row `id`.
 pub async fn execute(
     client: &Client,
@@ -149,9 +160,12 @@ pub async fn audit(client: &Client) -> Result<BTreeMap<u32, Vec<Value>>, Error> 
     copies.dedup();
     let is_live = copies.iter().all(Descriptor::is_live);
     for table in &copies {
-        let current = |(key, value)| match record(value) {
-            row if integer(row.get("$").unwrap()) >= table.since.into() => (key, row),
-            _ => (key, record(shadows.get(key).expect("tables: a migration skipped a row"))),
+        let current = |(key, value)| match stored_row(table, value) {
+            Some(row) => (key, row),
+            None => {
+                let shadow = shadows.get(key).and_then(|shadow| stored_row(table, shadow));
+                (key, shadow.expect("tables: a migration skipped a row"))
+            }
         };
         rows = under(&items, "row/").map(current).collect();
         table.indexes.iter().filter(|_| is_live).for_each(|it| audit_index(&items, &rows, it));
@@ -220,6 +234,14 @@ fn under<'a>(items: &'a [Item], part: &str) -> impl Iterator<Item = (&'a [u8], &
     items.iter().filter_map(move |Item { key, record }| {
         Some((key.as_bytes().strip_prefix(prefix.as_bytes())?, record.value.as_bytes()))
     })
+}
+
+/// Returns the fields of a row by name, unless it has an earlier version.
+fn stored_row(table: &Descriptor, mut stored: &[u8]) -> Option<Value> {
+    let epoch = integer(&Value::take(&mut stored).unwrap());
+    let values = Value::decode(stored).unwrap().into_list().unwrap();
+    let names = table.fields.iter().map(|field| field.name.clone());
+    (epoch >= table.since.into()).then(|| Value::Map(names.zip(values).collect()))
 }
 
 fn record(stored: &[u8]) -> Value {

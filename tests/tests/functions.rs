@@ -192,6 +192,7 @@ fn functions_call_cost_is_deterministic() {
         caller: Caller::LOCAL,
         principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
+        fuel_limit: None,
     };
     let (functions, model) = (&shard.functions, &shard.model);
     // Concurrent threads share only the engine and its pool.

@@ -5,15 +5,18 @@
 
 mod workload;
 
+mod tpcc;
 mod peer;
 
 mod etcd;
 mod postgres;
+mod postgres_tpcc;
 mod valkey;
 
 use std::process::ExitCode;
 
 use crate::peer::{Peer, Result};
+use crate::tpcc::{TPCC_OPTIONS, Terminal};
 use crate::workload::{Arguments, Audit, Load, OPENING_BALANCE, OPTIONS, Operation};
 
 #[global_allocator]
@@ -22,6 +25,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const USAGE: &str = "\
 usage: peer-load put|get|transfer|fill|audit-accounts --connect URL [OPTION VALUE]...
        peer-load watch-key --connect etcd://HOST:PORT
+       peer-load tpcc --connect postgresql://USER@HOST:PORT [OPTION VALUE]...
   --connect      the leader: etcd://HOST:PORT, valkey://HOST:PORT or postgresql://USER@HOST:PORT";
 
 fn main() -> ExitCode {
@@ -40,7 +44,7 @@ fn main() -> ExitCode {
 }
 
 fn usage() -> String {
-    format!("{USAGE}{OPTIONS}")
+    format!("{USAGE}{OPTIONS}{TPCC_OPTIONS}")
 }
 
 async fn select() -> Result<String> {
@@ -50,6 +54,10 @@ async fn select() -> Result<String> {
         Some(("etcd", address)) if arguments.command == "watch-key" => etcd::watch(address).await,
         Some(("etcd", address)) => run::<etcd::Etcd>(address, arguments).await,
         Some(("valkey", address)) => run::<valkey::Valkey>(address, arguments).await,
+        Some(("postgresql", _)) if arguments.command == "tpcc" => {
+            let terminal = Terminal::new(&mut arguments).ok_or_else(usage)?;
+            postgres_tpcc::run(&url, terminal, arguments.options().ok_or_else(usage)?).await
+        }
         Some(("postgresql", _)) => run::<postgres::Postgres>(&url, arguments).await,
         _ => Err(usage().into()),
     }

@@ -43,10 +43,7 @@ impl Store for Postgres {
 
 impl Peer for Postgres {
     async fn connect(url: &str) -> Result<Postgres> {
-        let mut config: tokio_postgres::Config = url.parse()?;
-        config.password(std::env::var("PGPASSWORD").unwrap_or_default());
-        let (client, driver) = config.connect(NoTls).await?;
-        tokio_real::spawn(driver);
+        let client = connect(url).await?;
         Ok(Postgres {
             put: client.prepare("UPDATE kv SET value = $2 WHERE key = $1").await?,
             get: client.prepare("SELECT value FROM kv WHERE key = $1").await?,
@@ -70,4 +67,12 @@ impl Peer for Postgres {
         let rows = self.client.query(select, &[&(count as i64)]).await?;
         rows.iter().map(|row| Ok(row.try_get::<_, i64>(0)?.try_into()?)).collect()
     }
+}
+
+pub async fn connect(url: &str) -> Result<Client> {
+    let mut config: tokio_postgres::Config = url.parse()?;
+    config.password(std::env::var("PGPASSWORD").unwrap_or_default());
+    let (client, driver) = config.connect(NoTls).await?;
+    tokio_real::spawn(driver);
+    Ok(client)
 }

@@ -142,6 +142,7 @@ fn one(
         caller: Caller::LOCAL,
         principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
+        fuel_limit: None,
     };
     // The first call compiles the component.
     let mut result = functions.call(model, &input)?;

@@ -194,6 +194,7 @@ fn try_call(
         caller: Caller::LOCAL,
         principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
+        fuel_limit: None,
     };
     Ok(functions.call(view, &input)?)
 }

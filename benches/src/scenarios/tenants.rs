@@ -27,6 +27,12 @@ use crate::workload::{self, Failure, Options};
 /// The attacker's budget in units per second: a few percent of the cluster's capacity.
 const BUDGET: &str = "500";
 
+/// The attack that only the scheduler limits.
+const LOOPS: &str = "infinite loops without a budget";
+const LOOP: &str = r#"(component
+    (core module $m (func (export "touch") (loop (br 0))))
+    (core instance $i (instantiate $m))
+    (func (export "touch") (canon lift (core func $i "touch"))))"#;
 const ROUNDS: usize = 5;
 
 const SHARD: ShardId = ShardId::new(0);
@@ -38,8 +44,9 @@ pub fn measure(options: Options) -> Result<(), Failure> {
     let site = Site::start(3, 1)?;
     let Site { cluster, runtime, client: admin, .. } = &site;
     site.upload_bank()?;
+    runtime.block_on(admin.functions().upload("loop", wat::parse_str(LOOP)?))?;
     cluster.run(&["auth", "role", "honest", "write:key-*"])?;
-    cluster.run(&["auth", "role", "hostile", "read:h*", "write:h*", "call:bank"])?;
+    cluster.run(&["auth", "role", "hostile", "read:h*", "write:h*", "call:bank", "call:loop"])?;
     let honest = cluster.run(&["auth", "add", "honest", "--role", "honest"])?;
     let hostile: Ticket =
         cluster.run(&["auth", "add", "hostile", "--role", "hostile"])?.trim().parse()?;
@@ -54,7 +61,7 @@ pub fn measure(options: Options) -> Result<(), Failure> {
         let mut ratios = vec![];
         for _ in 0..ROUNDS {
             // Changing the budget resets any overspending carried over from the previous run.
-            for budget in ["1", BUDGET] {
+            for budget in ["1", if name == LOOPS { "1000000000" } else { BUDGET }] {
                 cluster.run(&["auth", "change", "hostile", "--budget", budget])?;
             }
             let before = puts(short)?.rate();
@@ -85,6 +92,7 @@ fn attacks() -> Result<Vec<(&'static str, usize, Request)>, Failure> {
     let then = vec![Operation::KeepAlive(LeaseId::new(1)); 20_000];
     let call = Call::new(Key::new("h")?, "bank".parse()?, "touch".into(), encode_vals(&[])?);
     Ok(vec![
+        (LOOPS, 64, write(Command::Call(Call { component: "loop".parse()?, ..call.clone() }))),
         ("small puts", 4_096, put(100)?),
         ("denied gets", 4_096, get("key-1")?),
         ("calls", 4_096, write(Command::Call(call))),

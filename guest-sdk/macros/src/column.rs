@@ -1,83 +1,139 @@
 //! `#[derive(Column)]` and `#[derive(Row)]`: the types of fields, and a row's list of fields.
 //!
-//! Guarantees that a derived type describes what serde's derived code writes: serde attributes
-//! other than renames are rejected.
+//! Guarantees that cases and nested fields have the names that a client derives from their WIT, so a
+//! value looks the same in a row and in a function's result.
 
+use heck::{ToKebabCase, ToSnakeCase};
 use proc_macro2::TokenStream;
-use quote::quote;
+use quote::{format_ident, quote};
 use syn::ext::IdentExt;
-use syn::{
-    Attribute, Data, DeriveInput, Error, Expr, Fields, Ident, Lit, LitStr, Result, Type, UnOp,
-};
+use syn::{Data, DeriveInput, Error, Expr, Fields, Ident, Lit, LitInt, LitStr, Result, UnOp};
+
+/// The code for the fields of a struct or a variant.
+struct Payload {
+    /// The type in a schema, or `None` if there are no fields.
+    ty: Option<TokenStream>,
+    /// The fields in braces, as both a pattern and an expression.
+    fields: TokenStream,
+    encode: TokenStream,
+    decode: TokenStream,
+}
 
 pub(crate) fn column(input: &DeriveInput) -> Result<TokenStream> {
-    let ty = match &input.data {
+    let sdk = quote!(::aspen_guest::table);
+    let (ty, encode, decode) = match &input.data {
         Data::Struct(data) => {
-            serde_option(&input.attrs, "rename")?;
-            payload(&data.fields)?.ok_or_else(|| Error::new_spanned(input, "expected fields"))?
+            let Payload { ty, fields, encode, decode } = payload(&data.fields)?;
+            let ty = ty.ok_or_else(|| Error::new_spanned(input, "expected fields"))?;
+            (ty, quote!(let Self #fields = self; #encode), quote!(#decode Self #fields))
         }
         Data::Enum(data) => {
-            let rule = serde_option(&input.attrs, "rename_all")?;
-            let is_plain = data.variants.iter().all(|it| matches!(it.fields, Fields::Unit));
-            let cases = data.variants.iter().map(|variant| {
-                let name = name(&variant.ident, &variant.attrs, rule.as_ref())?;
-                let payload = payload(&variant.fields)?.unwrap_or_else(|| text("null"));
-                Ok(if is_plain { text(&name) } else { join(&format!("{name}:"), [payload], "") })
-            });
+            let is_plain = data.variants.iter().all(|it| it.fields.is_empty());
+            let mut cases = vec![];
+            let mut writers = vec![];
+            let mut readers = vec![];
+            for syn::Variant { ident, fields, .. } in &data.variants {
+                let Payload { ty, fields, encode, decode } = payload(fields)?;
+                let name = ident.unraw().to_string().to_kebab_case();
+                let has_payload = ty.is_some();
+                writers.push(quote!(Self::#ident #fields => {
+                    out.case(#name, #has_payload);
+                    #encode
+                }));
+                readers.push(quote!(#name => { #decode Self::#ident #fields }));
+                let ty = ty.unwrap_or_else(|| text("null"));
+                let name = quoted(&name);
+                cases.push(if is_plain { text(&name) } else { join(&(name + ":"), [ty], "") });
+            }
             let (open, close) =
                 if is_plain { ("{\"enum\":[", "]}") } else { ("{\"variant\":{", "}}") };
-            join(open, cases.collect::<Result<Vec<_>>>()?, close)
+            let decode = quote!(match input.case() { #(#readers)* _ => #sdk::Decoder::mismatch() });
+            (join(open, cases, close), quote!(match self { #(#writers)* }), decode)
         }
         Data::Union(_) => return Err(Error::new_spanned(input, "a union cannot be stored")),
     };
     let ident = &input.ident;
     Ok(quote! {
-        impl ::aspen_guest::table::Column for #ident {
-            const TYPE: ::aspen_guest::table::Json = #ty;
+        #[deny(unreachable_patterns)]
+        #[allow(clippy::init_numbered_fields)]
+        impl #sdk::Column for #ident {
+            const TYPE: #sdk::Json = #ty;
+
+            fn encode(&self, out: &mut #sdk::Encoder) {
+                #encode
+            }
+
+            #[inline]
+            fn decode(input: &mut #sdk::Decoder<'_>) -> Self {
+                #decode
+            }
         }
     })
 }
 
 pub(crate) fn row(input: &DeriveInput) -> Result<TokenStream> {
-    let (ident, fields) = (&input.ident, named_fields(input)?);
+    let ident = &input.ident;
+    let fields = named_fields(input)?;
     let mut described = vec![];
     for (name, field) in &fields {
-        let mut close = "}".to_string();
-        for attribute in field.attrs.iter().filter(|it| it.path().is_ident("column")) {
-            attribute.parse_nested_meta(|option| {
-                let entry = if option.path.is_ident("default") {
-                    format!("\"default\":{}", literal(&option.value()?.parse()?)?)
-                } else if option.path.is_ident("renamed_from") {
-                    let name: LitStr = option.value()?.parse()?;
-                    format!("\"renamed_from\":[{}]", quoted(&name.value()))
-                } else {
-                    return Err(
-                        option.error("expected `default = VALUE` or `renamed_from = \"NAME\"`")
-                    );
-                };
-                close = format!(",{entry}{close}");
-                Ok(())
-            })?;
-        }
+        let (ty, options) = options(field)?;
         let open = format!("{{\"name\":\"{}\",\"type\":", name.unraw());
-        described.push(join(&open, [type_of(&field.ty)], &close));
+        described.push(join(&open, [ty], &(options + "}")));
     }
     let names: Vec<_> = fields.iter().map(|(name, _)| name).collect();
-    let (described, count) = (join("[", described, "]"), names.len());
+    let described = join("[", described, "]");
+    let count = names.len();
+    let sdk = quote!(::aspen_guest::table);
     Ok(quote! {
-        impl ::aspen_guest::table::Row for #ident {
-            const FIELDS: ::aspen_guest::table::Json = #described;
+        impl #sdk::Row for #ident {
+            const FIELDS: #sdk::Json = #described;
 
-            fn encode(&self, out: ::aspen_guest::table::Encoder) -> ::aspen_guest::table::Encoder {
+            fn write_row<'a>(&self, out: &'a mut #sdk::Encoder) -> &'a mut #sdk::Encoder {
                 out.array(#count) #(.value(&self.#names))*
             }
 
-            fn decode(input: &mut ::aspen_guest::table::Decoder<'_>) -> Self {
-                input.array();
-                Self { #(#names: input.value()),* }
+            fn read_row(input: &mut #sdk::Decoder<'_>) -> Self {
+                // A local copy stays in registers.
+                let mut local = *input;
+                local.length();
+                let row = Self { #(#names: local.value()),* };
+                *input = local;
+                row
             }
         }
     })
+}
+
+/// Reads `#[column(...)]`. Returns the field's type, and further entries for its JSON object.
+fn options(field: &syn::Field) -> Result<(TokenStream, String)> {
+    let mut entries = String::new();
+    let mut precision = None;
+    let mut scale = None;
+    for attribute in field.attrs.iter().filter(|it| it.path().is_ident("column")) {
+        attribute.parse_nested_meta(|option| {
+            let number = || option.value()?.parse::<LitInt>()?.base10_parse::<u8>();
+            match &*option.path.require_ident()?.to_string() {
+                "default" => {
+                    entries += &format!(",\"default\":{}", literal(&option.value()?.parse()?)?)
+                }
+                "renamed_from" => {
+                    let name: LitStr = option.value()?.parse()?;
+                    entries += &format!(",\"renamed_from\":[{}]", quoted(&name.value()));
+                }
+                "precision" => precision = Some(number()?),
+                "scale" => scale = Some(number()?),
+                _ => return Err(option.error("expected default, renamed_from, precision or scale")),
+            }
+            Ok(())
+        })?;
+    }
+    let ty = &field.ty;
+    let mut ty = quote!(<#ty as ::aspen_guest::table::Column>::TYPE);
+    if precision.or(scale).is_some() {
+        let digits = format!("[{},{}]", precision.unwrap_or(18), scale.unwrap_or(0));
+        ty = quote!(::aspen_guest::table::Json::WithDigits(#digits, &#ty));
+    }
+    Ok((ty, entries))
 }
 
 pub(crate) fn named_fields(input: &DeriveInput) -> Result<Vec<(&Ident, &syn::Field)>> {
@@ -95,66 +151,43 @@ pub(crate) fn join(
     close: &str,
 ) -> TokenStream {
     let parts = parts.into_iter();
-    quote!(::aspen_guest::table::Json(#open, &[#(#parts),*], #close))
+    quote!(::aspen_guest::table::Json::Join(#open, &[#(#parts),*], #close))
 }
 
 fn text(text: &str) -> TokenStream {
     join(text, [], "")
 }
 
-fn type_of(ty: &Type) -> TokenStream {
-    quote!(<#ty as ::aspen_guest::table::Column>::TYPE)
-}
-
-fn payload(fields: &Fields) -> Result<Option<TokenStream>> {
-    let parts = fields.iter().map(|field| match &field.ident {
-        Some(ident) => {
-            Ok(join(&(name(ident, &field.attrs, None)? + ":"), [type_of(&field.ty)], ""))
+fn payload(fields: &Fields) -> Result<Payload> {
+    let variables: Vec<_> = (0..fields.len()).map(|at| format_ident!("__field{at}")).collect();
+    let mut parts = vec![];
+    for (field, variable) in fields.iter().zip(&variables) {
+        let name = field.ident.as_ref().map(|it| it.unraw().to_string().to_snake_case());
+        let (mut ty, _) = options(field)?;
+        if let Some(name) = &name {
+            ty = join(&(quoted(name) + ":"), [ty], "");
         }
-        None => serde_option(&field.attrs, "rename").map(|_| type_of(&field.ty)),
-    });
-    let mut parts = parts.collect::<Result<Vec<_>>>()?;
-    Ok(match fields {
-        Fields::Named(_) => Some(join("{\"record\":{", parts, "}}")),
-        Fields::Unnamed(_) if parts.len() != 1 => Some(join("{\"tuple\":[", parts, "]}")),
-        _ => parts.pop(),
+        parts.push((name, ty, variable));
+    }
+    // A record is stored in the order of its names. The sort leaves a tuple unchanged.
+    parts.sort_by(|a, b| a.0.cmp(&b.0));
+    let (mut types, stored): (Vec<_>, Vec<_>) = parts.into_iter().map(|it| (it.1, it.2)).unzip();
+    let count = fields.len();
+    let is_record = matches!(fields, Fields::Named(_));
+    let is_array = count > usize::from(!is_record);
+    let write_head = is_array.then(|| quote!(out.array(#count);));
+    let read_head = is_array.then(|| quote!(input.length();));
+    let members = fields.members();
+    Ok(Payload {
+        ty: match (is_array, is_record) {
+            (false, _) => types.pop(),
+            (true, true) => Some(join("{\"record\":{", types, "}}")),
+            (true, false) => Some(join("{\"tuple\":[", types, "]}")),
+        },
+        fields: quote!({ #(#members: #variables),* }),
+        encode: quote!(#write_head #(out.value(#stored);)*),
+        decode: quote!(#read_head #(let #stored = input.value();)*),
     })
-}
-
-/// Returns serde's name for a field or variant, as a JSON string.
-fn name(ident: &Ident, attributes: &[Attribute], rule: Option<&LitStr>) -> Result<String> {
-    if let Some(name) = serde_option(attributes, "rename")? {
-        return Ok(quoted(&name.value()));
-    }
-    let name = ident.unraw().to_string();
-    let separator = match rule.map(LitStr::value).as_deref() {
-        None => return Ok(quoted(&name)),
-        Some("lowercase") => "",
-        Some("snake_case") => "_",
-        Some(_) => {
-            return Err(Error::new_spanned(rule, "expected \"lowercase\" or \"snake_case\""));
-        }
-    };
-    let letters = name.char_indices().map(|(at, letter)| {
-        let separator = if at > 0 && letter.is_uppercase() { separator } else { "" };
-        format!("{separator}{}", letter.to_ascii_lowercase())
-    });
-    Ok(quoted(&letters.collect::<String>()))
-}
-
-/// Returns the value of the only serde option that is allowed here.
-fn serde_option(attributes: &[Attribute], allowed: &str) -> Result<Option<LitStr>> {
-    let mut value = None;
-    for attribute in attributes.iter().filter(|it| it.path().is_ident("serde")) {
-        attribute.parse_nested_meta(|option| {
-            if !option.path.is_ident(allowed) {
-                return Err(option.error(format!("a column supports only `{allowed}` here")));
-            }
-            value = Some(option.value()?.parse()?);
-            Ok(())
-        })?;
-    }
-    Ok(value)
 }
 
 fn literal(expression: &Expr) -> Result<String> {
@@ -169,11 +202,15 @@ fn literal(expression: &Expr) -> Result<String> {
         Expr::Unary(it) if matches!(it.op, UnOp::Neg(_)) => {
             Some(format!("-{}", literal(&it.expr)?))
         }
+        Expr::Path(it) if it.path.segments.len() > 1 => {
+            it.path.segments.last().map(|it| quoted(&it.ident.to_string().to_kebab_case()))
+        }
         Expr::Array(it) if it.elems.is_empty() => Some("[]".into()),
         Expr::Block(it) if it.block.stmts.is_empty() => Some("{}".into()),
         _ => None,
     };
-    let expected = "expected a number, a boolean, a string, a variant's name in quotes, [] or {}";
+    let expected =
+        "expected a number, a boolean, a string, a variant such as Status::Open, [] or {}";
     json.ok_or_else(|| Error::new_spanned(expression, expected))
 }
 

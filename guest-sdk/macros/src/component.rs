@@ -181,8 +181,8 @@ fn tag(input: ParseStream, params: &[Param]) -> Result<String> {
         shape = &field.ok_or_else(|| Error::new_spanned(&name, "there is no such field"))?.1;
         path = format!("{path}.{}", kebab(&name));
     }
-    if !"string s8 s16 s32 s64 u8 u16 u32 u64".split(' ').any(|it| it == wit(shape)) {
-        return Err(Error::new_spanned(name, "a tag must be a string or an integer"));
+    if !"string uuid s8 s16 s32 s64 u8 u16 u32 u64".split(' ').any(|it| it == wit(shape)) {
+        return Err(Error::new_spanned(name, "a tag must be a string, an integer or a UUID"));
     }
     Ok(path)
 }

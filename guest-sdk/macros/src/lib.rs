@@ -28,7 +28,7 @@ pub fn derive_row(input: TokenStream) -> TokenStream {
     expand(input, column::row)
 }
 
-#[proc_macro_derive(Column)]
+#[proc_macro_derive(Column, attributes(column))]
 pub fn derive_column(input: TokenStream) -> TokenStream {
     expand(input, column::column)
 }

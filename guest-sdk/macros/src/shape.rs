@@ -14,6 +14,8 @@ pub(crate) enum Shape {
     /// A primitive, by its Rust name.
     Primitive(String),
     Bytes,
+    /// A type of `aspen:function/types`, by its WIT name.
+    Known(&'static str),
     /// A list, set or map, and its element.
     List(Box<Shape>, Collection),
     Option(Box<Shape>),
@@ -59,6 +61,7 @@ impl Shape {
                 let name = format_ident!("{name}");
                 quote!(#name)
             }
+            Self::Known(name) => named(name),
             Self::Bytes => quote!(::std::vec::Vec<u8>),
             Self::List(inner, _) => generic(quote!(vec::Vec), &[inner]),
             Self::Option(inner) => generic(quote!(option::Option), &[inner]),
@@ -84,6 +87,7 @@ impl Shape {
             (Self::List(inner, Collection::Vec), _) if matches!(**inner, Self::Primitive(_)) => {
                 quote!(#value)
             }
+            (Self::Known(name), _) => convert_known(name, value, toward),
             (Self::Bytes, Toward::User) => quote!(::aspen_guest::table::Bytes(#value)),
             (Self::Bytes, Toward::Bindings) => quote!(#value.0),
             (Self::List(inner, collection), _) => {
@@ -153,6 +157,21 @@ impl Body {
             Toward::User => quote!(#bound => #user),
             Toward::Bindings => quote!(#user => #bound),
         }
+    }
+}
+
+/// Converts a decimal, a timestamp or a UUID. The host has checked the arguments.
+fn convert_known(name: &str, value: &Ident, toward: Toward) -> TokenStream {
+    let record = named(name);
+    let text = format_ident!("{name}_text");
+    let scalar = quote!(::aspen_guest::scalar);
+    match (name, toward) {
+        ("timestamp", Toward::User) => quote!(#scalar::from_micros(#value.unix_micros).unwrap()),
+        ("timestamp", Toward::Bindings) => quote!(#record {
+            unix_micros: #scalar::to_micros(#value).unwrap_or_else(|it| panic!("result: {it}")),
+        }),
+        (_, Toward::User) => quote!(#value.#text.parse().unwrap()),
+        (_, Toward::Bindings) => quote!(#record { #text: #value.to_string() }),
     }
 }
 

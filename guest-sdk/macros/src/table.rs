@@ -43,17 +43,34 @@ pub(crate) fn table(input: &DeriveInput) -> Result<TokenStream> {
     let Options { name, key, from, .. } = &options;
     let previous = from.as_ref().map_or(quote!(Self), ToTokens::to_token_stream);
     let migration = from.as_ref().map(|_| migration(ident, &options.export()));
+    let handles = format_ident!("{ident}Fields__");
+    let visibility = &input.vis;
+    let (names, types): (Vec<_>, Vec<_>) =
+        named_fields(input)?.into_iter().map(|(name, field)| (name, &field.ty)).unzip();
+    let positions = 0..=u8::MAX;
     Ok(quote! {
+        #[doc(hidden)]
+        #[allow(dead_code, private_interfaces, missing_debug_implementations)]
+        #visibility struct #handles {
+            #(pub #names: ::aspen_guest::table::Field<#ident, #types>),*
+        }
+
         #row
         #accessors
         #migration
 
         impl ::aspen_guest::table::Table for #ident {
+            type Fields = #handles;
+
+            const HANDLES: #handles = #handles {
+                #(#names: ::aspen_guest::table::Field(#positions, |row| &row.#names)),*
+            };
             const NAME: &'static str = #name;
             const SCHEMA: ::aspen_guest::table::Json = #schema;
 
             fn migrate(input: &mut ::aspen_guest::table::Decoder<'_>) -> Self {
-                ::core::convert::From::from(<#previous as ::aspen_guest::table::Row>::decode(input))
+                let previous = <#previous as ::aspen_guest::table::Row>::read_row(input);
+                ::core::convert::From::from(previous)
             }
 
             fn remove(&self) -> bool {
@@ -197,19 +214,40 @@ fn accessors(input: &DeriveInput, options: &Options, indexes: &[Index]) -> Resul
         impl #ident {
             /// Returns the row with this primary key.
             pub fn get(#(#key: impl #sdk::Argument<#types>),*) -> ::core::option::Option<Self> {
-                #sdk::get(#sdk::Encoder::default().array(#count) #(.value(&#key))*)
+                #sdk::get(#sdk::Encoder::default().array(#count) #(.argument(#key))*)
+            }
+
+            /// Returns the row, if any, for each primary key.
+            #[allow(unused_parens)]
+            pub fn get_many(
+                keys: impl IntoIterator<Item = (#(impl #sdk::Argument<#types>),*)>,
+            ) -> ::std::vec::Vec<::core::option::Option<Self>> {
+                Self::get_fields(keys, |_| #sdk::Whole)
+            }
+
+            /// Like `get_many`, but reads only some fields: `|it| (it.a, it.b)`.
+            #[allow(unused_parens)]
+            pub fn get_fields<Selected: #sdk::Projection<Self>>(
+                keys: impl IntoIterator<Item = (#(impl #sdk::Argument<#types>),*)>,
+                fields: impl FnOnce(<Self as #sdk::Table>::Fields) -> Selected,
+            ) -> ::std::vec::Vec<::core::option::Option<Selected::Output>> {
+                #sdk::get_many(
+                    keys,
+                    |(#(#key),*), __out| _ = __out.array(#count) #(.argument(#key))*,
+                    fields(<Self as #sdk::Table>::HANDLES),
+                )
             }
 
             /// Deletes the row with this primary key. Returns true if it existed.
             pub fn delete(#(#key: impl #sdk::Argument<#types>),*) -> bool {
-                #sdk::delete::<Self>(#sdk::Encoder::default().array(#count) #(.value(&#key))*)
+                #sdk::delete::<Self>(#sdk::Encoder::default().array(#count) #(.argument(#key))*)
             }
 
             /// Returns the next number of the tag's sequence: 1, 2, 3, ...
             pub fn next_id(
                 #tag: impl #sdk::Argument<#tag_type>,
             ) -> ::core::result::Result<u64, #sdk::TableError> {
-                #sdk::next_id::<Self>(#sdk::Encoder::default().array(1).value(&#tag))
+                #sdk::next_id::<Self>(#sdk::Encoder::default().array(1).argument(#tag))
             }
 
             #(#selectors)*
@@ -234,15 +272,18 @@ fn selector(
     let name = index.map(|index| index.name.unraw().to_string());
     let name = name.map_or(quote!(None), |name| quote!(Some(#name)));
     let item = match index.map(|index| index.kind) {
-        Some("count") => quote!(#sdk::Groups<Self, false>),
-        Some("sum") => quote!(#sdk::Groups<Self, true>),
+        Some("count") => quote!(#sdk::Groups<Self, ()>),
+        _ if let Some(summed) = index.and_then(|index| index.summed.as_ref()) => {
+            let summed = required_type(input, summed)?;
+            quote!(#sdk::Groups<Self, #summed>)
+        }
         _ => quote!(Self),
     };
     let doc = format!("Selects by `{}`.", names(fields.iter().copied()));
     Ok(quote! {
         #[doc = #doc]
         pub fn #function(#first: impl #sdk::Argument<#first_type>) -> #sdk::Select<#item, #rest> {
-            #sdk::Select::new(#name, &#first)
+            #sdk::Select::new(#name, #first)
         }
     })
 }

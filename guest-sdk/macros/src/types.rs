@@ -23,8 +23,8 @@ const KEYWORDS: &str = "as async bool borrow char constructor enum error-context
     result s16 s32 s64 s8 static stream string tuple type u16 u32 u64 u8 use variant with world";
 
 const UNSUPPORTED: &str = "this type cannot be part of an exported function: use a fixed-width \
-    number, bool, char, String, Bytes, Vec, BTreeSet, BTreeMap, Option, Result, a tuple, or a \
-    struct or enum that is defined in this module";
+    number, bool, char, String, Decimal, Timestamp, Uuid, Bytes, Vec, BTreeSet, BTreeMap, Option, \
+    Result, a tuple, or a struct or enum that is defined in this module";
 
 /// The types of a module.
 pub(crate) struct Types<'a> {
@@ -77,6 +77,9 @@ impl<'a> Types<'a> {
                 Shape::Primitive(name.into())
             }
             ("Bytes", []) => Shape::Bytes,
+            ("Decimal", []) => self.known("decimal", "decimal-text: string"),
+            ("Timestamp", []) | ("DateTime", [_]) => self.known("timestamp", "unix-micros: s64"),
+            ("Uuid", []) => self.known("uuid", "uuid-text: string"),
             ("Vec", [it]) => Shape::List(self.value(it)?.into(), Collection::Vec),
             ("BTreeSet", [it]) => Shape::List(self.value(it)?.into(), Collection::Other),
             ("BTreeMap", [_, _]) => Shape::List(self.tuple(arguments)?.into(), Collection::Other),
@@ -84,6 +87,12 @@ impl<'a> Types<'a> {
             ("Result", [ok, err]) => Shape::Result(self.read(ok)?.into(), self.read(err)?.into()),
             _ => return Err(unsupported()),
         })
+    }
+
+    /// Defines a record of `aspen:function/types`, which the host recognizes by its field.
+    fn known(&mut self, name: &'static str, field: &str) -> Shape {
+        self.definitions.entry(name.into()).or_insert(format!("    record {name} {{ {field} }}\n"));
+        Shape::Known(name)
     }
 
     fn tuple<'t>(&mut self, parts: impl IntoIterator<Item = &'t Type>) -> Result<Shape> {
@@ -180,6 +189,7 @@ pub(crate) fn wit(shape: &Shape) -> String {
     match shape {
         Shape::Primitive(name) if name == "String" => "string".into(),
         Shape::Primitive(name) => name.replace('i', "s"),
+        Shape::Known(name) => name.to_string(),
         Shape::Bytes => "list<u8>".into(),
         Shape::List(inner, _) => format!("list<{}>", wit(inner)),
         Shape::Option(inner) => format!("option<{}>", wit(inner)),

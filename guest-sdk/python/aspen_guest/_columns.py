@@ -6,10 +6,11 @@ A conversion passes on any value that it does not recognize, and the encoder or 
 
 import json
 import math
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import Field, fields, is_dataclass
 from enum import Enum, EnumType, Flag
-from functools import lru_cache
+from functools import lru_cache, partial
 from keyword import iskeyword
 from operator import attrgetter
 from types import NoneType, UnionType
@@ -19,14 +20,25 @@ from typing import get_args, get_origin, get_type_hints
 from componentize_py_types import Err, Ok
 
 from ._arguments import wrong_type
+from ._scalars import class_of, from_micros, kind_of
 
 _SCALARS = {bool: "bool", int: "s64", float: "f64", str: "string", bytes: "bytes"}
 
 T = TypeVar("T")
 
+# The message from the host that is being converted. Byte strings refer to it.
+message = b""
+
 
 class Width(str):
     """In `Annotated`, the name of a numeric type in a schema."""
+
+
+class Digits(NamedTuple):
+    """In `Annotated[Decimal, ...]`, the number of digits (at most 18) and of decimal places."""
+
+    precision: int
+    scale: int
 
 
 def _same(value: Any) -> Any:
@@ -63,8 +75,17 @@ class RowType(Generic[T]):
             {"name": name, "type": column.schema, **_default(field)}
             for name, column, field in zip(self.names, self.columns, declared)
         ]
-        self._converted = [(at, it) for at, it in enumerate(self.columns) if it.load is not _same]
-        self._needs_keywords = any(field.kw_only for field in declared)
+        self._converted = [(at, it) for at, it in enumerate(self.columns) if it.dump is not _same]
+        # A nested record is stored in the order of its names.
+        order = sorted(range(len(declared)), key=self.names.__getitem__ if outer else int)
+        names = [f"{field.name}=" * (field.kw_only is True) for field in declared]
+        by_kind = sorted(range(len(declared)), key=lambda at: declared[at].kw_only is True)
+        arguments = ", ".join(names[at] + self._expression(at) for at in by_kind)
+        self.load: Callable[..., T] = eval(
+            f"lambda {', '.join(f'v{at}' for at in order)}: cls({arguments})",
+            {"cls": cls} | {f"load{at}": it.load for at, it in enumerate(self.columns)},
+        )
+        """Takes the values as arguments. It is generated, because a loop would cost more fuel."""
         self._values: Callable[[T], Any] = lambda row: [getattr(row, it) for it in attributes]
         if len(attributes) > 1:
             self._values = attrgetter(*attributes)
@@ -88,23 +109,27 @@ class RowType(Generic[T]):
             values[at] = column.dump(values[at])
         return values
 
-    def load(self, values: list[Any]) -> T:
-        for at, column in self._converted:
-            values[at] = column.load(values[at])
-        if self._needs_keywords:
-            return self._cls(**dict(zip(self._attributes, values)))
-        return self._cls(*values)
+    def _expression(self, at: int) -> str:
+        return f"v{at}" if self.columns[at].load is _same else f"load{at}(v{at})"
 
 
 # `typed`, because members of different `IntEnum` classes can be equal.
 @lru_cache(maxsize=None, typed=True)
 def case_name(case: Any) -> str:
-    """Returns the stored name of an enum member or case class. WIT cases get their Rust names."""
+    """Returns the stored name of an enum member or case class. WIT cases keep their WIT names."""
     if not isinstance(case, Enum):
-        return str(case.__name__.rpartition("_")[2])
+        return _kebab_case(case.__name__.rpartition("_")[2])
     if isinstance(case.value, str):
         return case.value
-    return "".join(map(str.capitalize, case.name.split("_"))) if case.name.isupper() else case.name
+    return _kebab_case(case.name)
+
+
+def snake_case(name: str) -> str:
+    return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", name).lower()
+
+
+def _kebab_case(name: str) -> str:
+    return snake_case(name.lower() if name.isupper() else name).strip("_").replace("_", "-")
 
 
 def is_unit_case(cls: type) -> bool:
@@ -120,6 +145,8 @@ def _default(field: Field[Any]) -> dict[str, Any]:
         value = case_name(value)
     elif is_unit_case(type(value)):
         value = case_name(value.__class__)
+    elif kind_of(type(value)):
+        value = str(value)
     elif isinstance(value, bytes):
         value = value.hex()
     elif isinstance(value, float) and not math.isfinite(value):
@@ -133,7 +160,15 @@ def _column(hint: Any, outer: tuple[Any, ...]) -> _Column:
     origin, args = get_origin(hint), get_args(hint)
     if origin is Annotated:
         widths = [str(it) for it in args if isinstance(it, Width)]
-        return _Column(widths[-1]) if widths else _column(args[0], outer)
+        if digits := [list(it) for it in args if isinstance(it, Digits)]:
+            if kind_of(args[0]) != "Decimal":
+                raise TypeError("`Digits` must annotate `Decimal` itself")
+            return _column(args[0], outer)._replace(schema={"decimal": digits[-1]})
+        return _scalar(widths[-1]) if widths else _column(args[0], outer)
+    if (kind := kind_of(hint)) == "Timestamp":
+        return _Column("timestamp", _dump_timestamp, from_micros)
+    if kind:
+        return _Column("uuid" if kind == "Uuid" else {"decimal": None}, load=class_of(kind))
     if origin is Union or origin is UnionType:
         cases = [it for it in args if it is not NoneType]
         inner = _column(cases[0], outer) if len(cases) == 1 else _variant(cases, outer)
@@ -157,15 +192,29 @@ def _column(hint: Any, outer: tuple[Any, ...]) -> _Column:
     if aliased := getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None):
         return _column(aliased, (*outer, hint))
     if hint in _SCALARS:
-        return _Column(_SCALARS[hint])
+        return _scalar(_SCALARS[hint])
     raise TypeError(f"a table cannot store {hint!r}")
+
+
+def _scalar(name: str) -> _Column:
+    """In the host's JSON, a large integer or a non-finite float is a string."""
+    loads: dict[str, Any] = dict(s64=int, u64=int, f32=float, f64=float, bytes=_load_bytes)
+    return _Column(name, load=loads.get(name, _same))
+
+
+def _load_bytes(span: list[int]) -> bytes:
+    return message[span[0] : span[1]]
+
+
+def _dump_timestamp(value: Any) -> Any:
+    # The host would take an integer for microseconds, but it refuses the same digits as text.
+    return str(value) if type(value) is int else value
 
 
 def _container(kind: str, inner: _Column, apply: Callable[[Any, Any], Any]) -> _Column:
     schema, dump, load = inner
-    if load is _same:
-        return _Column({kind: schema})
-    return _Column({kind: schema}, lambda it: apply(dump, it), lambda it: apply(load, it))
+    conversions = [it if it is _same else partial(apply, it) for it in (dump, load)]
+    return _Column({kind: schema}, *conversions)
 
 
 def _map_option(convert: Callable[[Any], Any], value: Any) -> Any:
@@ -202,7 +251,7 @@ def _record(cls: type, row: RowType[Any]) -> _Column:
     return _Column(
         {"record": {name: column.schema for name, column in zip(row.names, row.columns)}},
         lambda it: dict(zip(row.names, row.dump(it))) if type(it) is cls else it,
-        lambda it: row.load([it[name] for name in row.names]),
+        lambda it: row.load(*it),
     )
 
 

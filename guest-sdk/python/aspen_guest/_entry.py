@@ -18,7 +18,7 @@ import wit_world
 from componentize_py_types import Err
 
 from . import _sandbox, context
-from ._wit import Function
+from ._wit import Function, Type
 
 # A call cannot load modules from disk, but the standard library imports some lazily. If a module on
 # the left is loaded, the build preloads those on the right. Each one adds memory, which costs fuel
@@ -57,25 +57,27 @@ warnings._warn_unawaited_coroutine = lambda coroutine: _unawaited.append(corouti
 def _export(function: Function, method: Callable[..., Any], tables: Any) -> Callable[..., Any]:
     returns_messages = function.error is not None and function.error.kind == "String"
     table_error = tables.TableError if tables and returns_messages else ()
+    params = list(function.params.values())
+    lifts = any(it.is_converted for it in params)
 
     def call(*args: Any) -> Any:
         _sandbox.begin_call()
         try:
             try:
-                result = method(*args)
+                result = method(*(map(Type.lift, params, args) if lifts else args))
             except Err as error:
                 if function.error is None:
                     raise
                 function.error.check(error.value, f"error of {function.name}")
                 # componentize-py does not recognize a subclass.
-                refusal = Err(error.value)
+                refusal = Err(function.error.lower(error.value))
             except table_error as error:
                 refusal = Err(str(error))
             else:
                 if _unawaited:
                     raise RuntimeError(f"coroutine {_unawaited[0]} was never awaited")
                 function.result.check(result, f"result of {function.name}")
-                return result
+                return function.result.lower(result)
             finally:
                 _sandbox.flush_output()
         except BaseException as error:

@@ -7,15 +7,18 @@ in the JSON format of docs/design/aspen-test.md.
 
 import re
 import sys
+from collections.abc import Callable
 from enum import EnumType, Flag
 from functools import reduce
 from operator import or_
+from types import SimpleNamespace
 from typing import Any, get_args, get_type_hints
 
 import wit_world
 from componentize_py_types import Err, Ok, Some
 
 from ._arguments import to_bool, to_int, wrong_type
+from ._scalars import FIELDS, class_of, from_micros, to_host
 
 INTEGERS = {f"U{bits}": (0, (1 << bits) - 1) for bits in (8, 16, 32, 64)} | {
     f"S{bits}": (-(1 << bits - 1), (1 << bits - 1) - 1) for bits in (8, 16, 32, 64)
@@ -35,7 +38,7 @@ class Type:
         if hint is Any and kind in ("Record", "Variant", "Enum", "Flags"):
             hint = _find_by_members(kind, detail)
         self.kind: str = kind
-        self.cls: Any = _CLASSES.get(kind, hint)
+        self.cls: Any = class_of(kind) if kind in FIELDS else _CLASSES.get(kind, hint)
         self.names: list[str] = []
         """The WIT names of fields, cases or flags."""
         self.parts: list[Type] = []
@@ -66,6 +69,37 @@ class Type:
             # `Some` appears only where `None` would be ambiguous: around another option.
             self.cls = Some if isinstance(detail, dict) and "Option" in detail else None
             self.parts = [Type(detail, _args(inner, 1)[0] if self.cls else inner)]
+        self.is_converted: bool = kind in FIELDS or any(it.is_converted for it in self.parts)
+
+    def lift(self, value: Any) -> Any:
+        """Replaces the records of `aspen:function/types` in an argument with Python's types."""
+        if self.kind not in FIELDS:
+            return self._rebuild(value, Type.lift) if self.is_converted else value
+        return self.from_host(getattr(value, FIELDS[self.kind]))
+
+    def lower(self, value: Any) -> Any:
+        """Reverses `lift` for a value that has passed `check`."""
+        if self.kind not in FIELDS:
+            return self._rebuild(value, Type.lower) if self.is_converted else value
+        return SimpleNamespace(**{FIELDS[self.kind]: to_host(value)})
+
+    def from_host(self, plain: Any) -> Any:
+        return from_micros(plain) if self.kind == "Timestamp" else self.cls(plain)
+
+    def _rebuild(self, value: Any, convert: Callable[["Type", Any], Any]) -> Any:
+        if value is None:
+            return None
+        if self.kind == "List":
+            return [convert(self.parts[0], item) for item in value]
+        if self.kind == "Tuple":
+            return tuple(map(convert, self.parts, value))
+        if self.kind == "Record":
+            fields = [getattr(value, field) for field in self.cls.__match_args__]
+            return self.cls(*map(convert, self.parts, fields))
+        if self.kind == "Option" and not self.cls:
+            return convert(self.parts[0], value)
+        part = self.parts[self.cases.index(type(value)) if self.cases else 0]
+        return type(value)(convert(part, value.value)) if part.is_converted else value
 
     def check(self, value: Any, path: str) -> None:
         """Raises `TypeError`, `OverflowError` or `ValueError` unless `value` has this type."""
@@ -101,6 +135,11 @@ class Type:
                 raise OverflowError(f"{path} is {value}, which is too large for f32")
             if type(value) is int and float(value) != value:
                 raise OverflowError(f"{path} is {value}, which a float cannot hold exactly")
+        elif kind == "Timestamp" and value.utcoffset() is None:
+            raise ValueError(f"{path} needs a time zone, such as UTC")
+        elif kind == "Decimal":
+            if not value.is_finite() or value.as_tuple().exponent < -28:
+                raise ValueError(f"{path} is {value}; round it to at most 28 decimal places")
         elif kind == "List":
             for index, item in enumerate(value):
                 self.parts[0].check(item, f"{path}[{index}]")

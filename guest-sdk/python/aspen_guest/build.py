@@ -42,12 +42,29 @@ def main() -> None:
     print(f"building {world} with the Python interpreter", file=sys.stderr)
     shutil.rmtree(BUILD / "bindings", ignore_errors=True)
     run(*compiler, "bindings", "build/bindings")
+    use_native_types()
     extend_world(IMPORTS + MIGRATION)
     (BUILD / "tables.jsonl").unlink(missing_ok=True)
     # componentize-py bundles `site-packages` from VIRTUAL_ENV, or from the system if it is unset.
     arguments = ["componentize", "--stub-wasi", "aspen_guest._entry", "--output", component]
     run(*compiler, *arguments, VIRTUAL_ENV=str(BUILD))
     print(component)
+
+
+def use_native_types() -> None:
+    """Shows tests and editors the classes with which the SDK replaces `aspen:function/types`."""
+    native = {
+        "decimal_text: str": "from decimal import Decimal",
+        "unix_micros: int": "from datetime import datetime",
+        "uuid_text: str": "from uuid import UUID",
+    }
+    docstring = r'(?: +"""(?:(?!""")[\s\S])*"""\n)?'
+    for file in (BUILD / "bindings").rglob("*.py"):
+        text = file.read_text(encoding="utf-8")
+        for field, statement in native.items():
+            record = rf"@dataclass\nclass (\w+):\n{docstring} +{field}\n(?! +\S)"
+            text = re.sub(record, rf"{statement} as _\1\n\1 = _\1\n", text)
+        file.write_text(text, encoding="utf-8")
 
 
 def extend_world(items: str) -> str:

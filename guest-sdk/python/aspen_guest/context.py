@@ -3,12 +3,14 @@
 Every replica sees the same values. In tests, they are set on the `Harness`.
 """
 
+from datetime import datetime
 from functools import cache
 from random import Random
 
 from wit_world.imports import context as _host
 
 from ._arguments import wrong_type
+from ._scalars import from_micros
 
 
 def revision() -> int:
@@ -19,6 +21,11 @@ def revision() -> int:
 def time_ms() -> int:
     """Returns the leader-assigned timestamp in Unix milliseconds. It never decreases."""
     return _host.time_ms()
+
+
+def now() -> datetime:
+    """Returns `time_ms` as a `datetime` in UTC."""
+    return from_micros(_host.time_ms() * 1000)
 
 
 def seed() -> int:

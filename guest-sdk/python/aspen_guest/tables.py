@@ -11,19 +11,23 @@
 
 Declare tables and indexes at the top level of a module, so that the build finds them. In a field,
 `int` is `s64` and `float` is `f64`. The aliases `U8`, `U16`, `U32`, `U64`, `S8`, `S16`, `S32` and
-`F32` select the other widths.
+`F32` select the other widths. `Decimal`, `datetime` and `UUID` are stored exactly;
+`Annotated[Decimal, Digits(12, 2)]` fixes the precision and scale, as keys and sums require.
 """
 
 import itertools
-import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import struct
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
+from operator import call
 from typing import Annotated, Any, Generic, Self, TypeVar, get_type_hints
 
 from componentize_py_types import Err
 from wit_world.imports import tables as _host
 
+from . import _columns
 from ._arguments import to_int
-from ._columns import RowType, Width
+from ._columns import Digits as Digits, RowType, Width, snake_case
 from ._messages import decode, encode
 
 U8 = Annotated[int, Width("u8")]
@@ -37,7 +41,7 @@ F32 = Annotated[float, Width("f32")]
 
 Row = TypeVar("Row")
 
-_GET, _INSERT, _UPDATE, _UPSERT, _DELETE, _SCAN, _TOTAL, _NEXT_ID = _host.Operation
+_GET, _INSERT, _UPDATE, _UPSERT, _DELETE, _SCAN, _TOTAL, _NEXT_ID, _GET_MANY = _host.Operation
 
 # Pages start at one row and grow, because a loop that writes discards the rest of each page.
 _PAGE_GROWTH, _PAGE_MAX = 4, 256
@@ -95,7 +99,7 @@ class Table(Generic[Row]):
         previous version; its parameter must be annotated with that version's dataclass.
         `renamed_from` maps the names of fields to their names in earlier releases.
         """
-        self.name = _snake_case(row.__name__) if name is None else name
+        self.name = snake_case(row.__name__) if name is None else name
         """The name of the table in the cluster."""
         self._row = RowType(row)
         self._key = [tag, *(it for it in ([key] if isinstance(key, str) else key) if it != tag)]
@@ -106,6 +110,7 @@ class Table(Generic[Row]):
             "key": list(map(self._row.stored_name, self._key)),
             "fields": self._row.schema,
             "indexes": [],
+            "encoding": "json",
         }
         for field, former in (renamed_from or {}).items():
             at = self._row.names.index(self._row.stored_name(field))
@@ -131,17 +136,30 @@ class Table(Generic[Row]):
 
     def count(self, name: str, *fields: str, global_: bool = False) -> "Aggregate":
         """Declares a count of the rows in each group with equal values in `fields`."""
-        return Aggregate(self, self._declare(name, "count", fields, global_), has_sum=False)
+        return Aggregate(self, self._declare(name, "count", fields, global_), None)
 
     def sum(self, name: str, *fields: str, of: str, global_: bool = False) -> "Aggregate":
-        """Declares a count, and a sum of the integer field `of`, for each group."""
+        """Declares a count, and a sum of the integer or decimal field `of`, for each group."""
         kind = {"sum": self._row.stored_name(of)}
-        return Aggregate(self, self._declare(name, kind, fields, global_), has_sum=True)
+        is_decimal = "decimal" in str(self._row.columns[self._positions([of])[0]].schema)
+        declared = self._declare(name, kind, fields, global_)
+        return Aggregate(self, declared, Decimal if is_decimal else int)
 
-    def get(self, tag: str | int, /, *key: object) -> Row | None:
+    def get(self, tag: object, /, *key: object) -> Row | None:
         """Returns the row with this primary key."""
-        found = decode(self._execute(_GET, (tag, *key)))
-        return None if found is None else self._load(*found)
+        message = self._execute(_GET, (tag, *key))
+        row: Row | None = self._load(message, [decode(message)])[0]
+        return row
+
+    def get_many(self, keys: Iterable[tuple[object, ...]]) -> list[Row | None]:
+        """Returns the row, or `None`, for each primary key `(tag, ...)`."""
+        return self._get_many(keys, None)
+
+    def get_fields(
+        self, keys: Iterable[tuple[object, ...]], *fields: str
+    ) -> list[tuple[Any, ...] | None]:
+        """Like `get_many`, but returns a tuple of only these fields for each row."""
+        return self._get_many(keys, fields)
 
     def insert(self, row: Row) -> None:
         """Adds a row. Raises `DuplicateError` if its primary key exists."""
@@ -155,7 +173,7 @@ class Table(Generic[Row]):
         """Adds a row, or replaces the row with the same primary key."""
         self._write(_UPSERT, row)
 
-    def delete(self, tag: str | int, /, *key: object) -> bool:
+    def delete(self, tag: object, /, *key: object) -> bool:
         """Deletes the row with this primary key. Returns true if it existed."""
         self._writes += 1
         return bool(decode(self._execute(_DELETE, (tag, *key))))
@@ -165,11 +183,11 @@ class Table(Generic[Row]):
         self._row.check(row)
         return self.delete(*[getattr(row, field) for field in self._key])
 
-    def next_id(self, tag: str | int) -> int:
+    def next_id(self, tag: object) -> int:
         """Returns the next number of the tag's sequence: 1, 2, 3, ..."""
         return int(decode(self._execute(_NEXT_ID, (tag,))))
 
-    def scan(self, tag: str | int, /, *equal: object) -> "Select[Row]":
+    def scan(self, tag: object, /, *equal: object) -> "Select[Row]":
         """Selects the rows whose primary key starts with these values."""
         return Select(self, None, (tag, *equal))
 
@@ -180,8 +198,33 @@ class Table(Generic[Row]):
         self._schema["indexes"].append(index | {"global": is_global})
         return name
 
-    def _load(self, is_old: bool, values: list[Any]) -> Row:
-        return self._migrate(self._previous.load(values)) if is_old else self._row.load(values)
+    def _positions(self, fields: Sequence[str]) -> list[int]:
+        return [self._row.names.index(self._row.stored_name(field)) for field in fields]
+
+    def _get_many(self, keys: Iterable[object], fields: Sequence[str] | None) -> list[Any]:
+        rest, rows = iter(keys), []
+        while batch := list(itertools.islice(rest, _PAGE_MAX)):
+            message = self._execute(_GET_MANY, (batch, fields and self._positions(fields)))
+            rows += self._load(message, decode(message), fields)
+        return rows
+
+    def _load(
+        self, message: bytes, rows: list[Any], fields: Sequence[str] | None = None
+    ) -> list[Any]:
+        """Converts the rows of a message. Their constructors may read tables themselves."""
+        load: Callable[..., Any] = self._row.load
+        if fields is not None:
+            loads = [self._row.columns[at].load for at in self._positions(fields)]
+            load = lambda *values: tuple(map(call, loads, values))  # noqa: E731
+        outer, _columns.message = _columns.message, message
+        try:
+            return [load(*it) if type(it) is list else it and self._old(it, fields) for it in rows]
+        finally:
+            _columns.message = outer
+
+    def _old(self, found: dict[str, Any], fields: Sequence[str] | None) -> Any:
+        row = self._migrate(self._previous.load(*found["previous"]))
+        return row if fields is None else tuple(getattr(row, field) for field in fields)
 
     def _write(self, operation: _host.Operation, row: Row) -> None:
         self._writes += 1
@@ -202,8 +245,8 @@ class Table(Generic[Row]):
 
 
 class _Declaration:
-    def __init__(self, table: Table[Any], name: str, has_sum: bool = False) -> None:
-        self._table, self._name, self._has_sum = table, name, has_sum
+    def __init__(self, table: Table[Any], name: str, sum_type: type | None = None) -> None:
+        self._table, self._name, self._sum_type = table, name, sum_type
 
 
 class Index(_Declaration, Generic[Row]):
@@ -221,7 +264,7 @@ class Aggregate(_Declaration):
 
     def __call__(self, first: object, /, *equal: object) -> "Groups":
         groups = Groups(self._table, self._name, (first, *equal))
-        groups._has_sum = self._has_sum
+        groups._sum_type = self._sum_type
         return groups
 
 
@@ -240,9 +283,9 @@ class _Selection:
     def _bounded(self, gt: object, ge: object, lt: object, le: object) -> Self:
         return self._with(_lower=_bound(self._lower, gt, ge), _upper=_bound(self._upper, lt, le))
 
-    def _request(self, operation: _host.Operation, *rest: object) -> Any:
+    def _request(self, operation: _host.Operation, *rest: object) -> bytes:
         request = (self._index, self._equal, self._lower, self._upper, *rest)
-        return decode(self._table._execute(operation, request))
+        return self._table._execute(operation, request)
 
 
 class Select(_Selection, Generic[Row]):
@@ -257,6 +300,12 @@ class Select(_Selection, Generic[Row]):
     _table: Table[Row]
     _reverse = False
     _cursor: bytes | None = None
+    _fields: Sequence[str] | None = None
+
+    def fields(self, *fields: str) -> "Select[tuple[Any, ...]]":
+        """Reads a tuple of only these fields from each row, which costs less fuel."""
+        selection: Any = self._with(_fields=fields)
+        return selection  # type: ignore[no-any-return]
 
     def range(
         self, *, gt: object = None, ge: object = None, lt: object = None, le: object = None
@@ -274,8 +323,8 @@ class Select(_Selection, Generic[Row]):
 
     def first(self) -> Row | None:
         """Returns the first row."""
-        _, found = self._request(_SCAN, self._reverse, 1, self._cursor)
-        return self._table._load(*found[0][1:]) if found else None
+        _, found, _ = self._fetch(1, self._cursor)
+        return found[0] if found else None
 
     def page(self, limit: int) -> tuple[list[Row], bytes | None]:
         """Returns up to `limit` rows, and a cursor for `after` if more rows follow.
@@ -286,22 +335,33 @@ class Select(_Selection, Generic[Row]):
         rows: list[Row] = []
         more, cursor = True, self._cursor
         while more and len(rows) < limit:
-            more, found = self._request(_SCAN, self._reverse, limit - len(rows), cursor)
-            for cursor, is_old, values in found:
-                rows.append(self._table._load(is_old, values))
+            more, found, cursors = self._fetch(limit - len(rows), cursor)
+            rows += found
+            cursor = _cursor_after(cursors, len(found))
         return rows, cursor if more else None
 
     def __iter__(self) -> Iterator[Row]:
         table, more, limit, cursor = self._table, True, 1, self._cursor
         iterator = next(_iterators)
         while more:
-            more, found = self._request(_SCAN, self._reverse, limit, cursor, iterator)
-            limit, writes = min(limit * _PAGE_GROWTH, _PAGE_MAX), table._writes
-            for cursor, is_old, values in found:
-                yield table._load(is_old, values)
+            more, found, cursors = self._fetch(limit, cursor, iterator)
+            limit, writes, count = min(limit * _PAGE_GROWTH, _PAGE_MAX), table._writes, 0
+            for row in found:
+                yield row
+                count += 1
                 if table._writes != writes:
                     more, limit = True, 1
                     break
+            cursor = _cursor_after(cursors, count)
+
+    def _fetch(
+        self, limit: int, cursor: bytes | None, iterator: int | None = None
+    ) -> tuple[bool, list[Row], bytes]:
+        """Returns whether more rows follow, a page of rows, and their cursors."""
+        positions = self._fields and self._table._positions(self._fields)
+        message = self._request(_SCAN, self._reverse, limit, cursor, iterator, positions)
+        more, (start, end), rows = decode(message)
+        return more, self._table._load(message, rows, self._fields), message[start:end]
 
     def __reversed__(self) -> Iterator[Row]:
         return iter(self.reverse())
@@ -314,7 +374,7 @@ class Select(_Selection, Generic[Row]):
 class Groups(_Selection):
     """Selected groups of a count or sum. A total costs a scan of the groups, not of the rows."""
 
-    _has_sum = False
+    _sum_type: type | None = None
 
     def range(
         self, *, gt: object = None, ge: object = None, lt: object = None, le: object = None
@@ -324,13 +384,13 @@ class Groups(_Selection):
 
     def count(self) -> int:
         """Returns the number of rows in the groups."""
-        return int(self._request(_TOTAL)[0])
+        return int(decode(self._request(_TOTAL))[0])
 
-    def sum(self) -> int:
-        """Returns the sum over the groups, which must have been declared by `Table.sum`."""
-        if not self._has_sum:
+    def sum(self) -> Any:
+        """Returns the `int` or `Decimal` sum over groups that were declared by `Table.sum`."""
+        if not self._sum_type:
             raise TypeError(f"{self._index} is a count; declare it with `sum` instead")
-        return int(self._request(_TOTAL)[1])
+        return self._sum_type(decode(self._request(_TOTAL))[1])
 
 
 def _bound(existing: object, exclusive: object, inclusive: object) -> object:
@@ -341,8 +401,9 @@ def _bound(existing: object, exclusive: object, inclusive: object) -> object:
     return (inclusive, True) if exclusive is None else (exclusive, False)
 
 
-def _snake_case(name: str) -> str:
-    return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", name).lower()
+def _cursor_after(cursors: bytes, count: int) -> bytes | None:
+    """Returns the cursor after the first `count` rows of a page."""
+    return cursors[slice(*struct.unpack_from("<II", cursors, 4 * count - 4))] if count else None
 
 
 def _schemas() -> list[dict[str, Any]]:
@@ -352,7 +413,8 @@ def _schemas() -> list[dict[str, Any]]:
 def _migrate(request: bytes) -> bytes:
     """Implements `aspen-migrate`: converts `[table, [ROW...]]` of the previous version."""
     name, rows = decode(request)
+    old = [{"previous": values} for values in rows]
     for table in _declared:
         if table.name == name and "previous" in table._schema:
-            return encode([table._row.dump(table._load(True, values)) for values in rows])
+            return encode([table._row.dump(row) for row in table._load(request, old)])
     raise InvalidError(f"table {name} has no migration function")

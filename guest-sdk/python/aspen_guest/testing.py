@@ -21,6 +21,7 @@ from wit_world.imports.store import Entry, Versioned
 
 from . import formats
 from ._arguments import Bytes, to_bytes
+from ._scalars import FIELDS, to_host
 from ._wit import INTEGERS, Function, Type
 
 __all__ = ["Fault", "Harness"]
@@ -209,6 +210,8 @@ def _encode(ty: Type, value: Any) -> Any:
     match ty.kind:
         case kind if kind in INTEGERS:
             return str(int(value))
+        case kind if kind in FIELDS:
+            return str(to_host(value))
         case "F32" | "F64":
             return struct.pack(">d", value).hex()
         case "Bytes":
@@ -240,6 +243,8 @@ def _decode(ty: Type, value: Any) -> Any:
     match ty.kind:
         case kind if kind in INTEGERS:
             return int(value)
+        case kind if kind in FIELDS:
+            return ty.from_host(value)
         case "F32" | "F64":
             return struct.unpack(">d", bytes.fromhex(value))[0]
         case "Bytes":

@@ -10,11 +10,12 @@ import enum
 from collections.abc import Callable
 from typing import Any
 
-from componentize_py_types import Err, Ok
+from componentize_py_types import Err, Ok, Some
 from wit_world.imports import timers as _host
 
 from . import formats
 from ._arguments import Bytes, to_bytes, to_int, wrong_type
+from ._scalars import to_host
 
 __all__ = ["cancel", "set"]
 
@@ -55,10 +56,12 @@ def _plain(value: Any) -> Any:
         return bytes(value)
     if isinstance(value, enum.Enum):
         return value.value if isinstance(value, enum.Flag) else value.name
+    if isinstance(value, dict):
+        return {_plain(key): _plain(item) for key, item in value.items()}
     if not dataclasses.is_dataclass(value):
-        return value
+        return value if (plain := to_host(value)) is None else plain
     # The class of a variant's case is named `Variant_Case`.
     variant, _, case = type(value).__name__.rstrip("_").rpartition("_")
-    if variant or isinstance(value, (Ok, Err)):
+    if variant or isinstance(value, (Ok, Err, Some)):
         return {case: _plain(getattr(value, "value", None))}
     return {it.name: _plain(getattr(value, it.name)) for it in dataclasses.fields(value)}

@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};
 
-use aspen_tables::cbor;
 use aspen_tables::cbor::token::{PREFIX, Token};
+use aspen_tables::{cbor, scalar};
 
 /// An error that prevented a call. It is shown in the test failure.
 pub(super) type Error = Box<dyn std::error::Error>;
@@ -84,8 +84,17 @@ fn encode(ty: &Json, input: &mut &[u8]) -> Result<Json, Error> {
         }
         ("Unit", Token::Null) => Json::Null,
         ("Bool", Token::Bool(value)) => value.into(),
-        ("Char" | "String", Token::Text(text)) => text.into(),
+        ("Char" | "String" | "Decimal" | "Uuid", Token::Text(text)) => text.into(),
         ("F32" | "F64", Token::Float(number)) => hex(&number.to_be_bytes()).into(),
+        ("Timestamp", Token::Text(text)) => {
+            scalar::parse_timestamp(text)?.timestamp_micros().to_string().into()
+        }
+        ("List", Token::Bytes(bytes)) => hex(bytes).into(),
+        ("List", Token::Map(length)) => {
+            let pair = &inner["Tuple"];
+            let entry = |_| Ok(json!([encode(&pair[0], input)?, encode(&pair[1], input)?]));
+            (0..length).map(entry).collect::<Result<_, Error>>()?
+        }
         ("Flags", Token::Unsigned(bits)) => {
             let flags = items(inner)?.iter().zip(0..u128::BITS);
             flags.filter(|(_, at)| bits >> at & 1 == 1).map(|(flag, _)| flag.clone()).collect()
@@ -132,9 +141,13 @@ fn decode(ty: &Json, value: &Json, out: &mut Vec<u8>) -> Result<(), Error> {
     match kind(ty) {
         ("Unit", _) => Token::Null.write(out),
         ("Bool", _) => Token::Bool(*value == true).write(out),
-        ("Char" | "String", _) => Token::Text(text(value)?).write(out),
+        ("Char" | "String" | "Decimal" | "Uuid", _) => Token::Text(text(value)?).write(out),
         ("F32" | "F64", _) => {
             Token::Float(f64::from_be_bytes(unhex(value)?[..].try_into()?)).write(out)
+        }
+        ("Timestamp", _) => {
+            let time = scalar::from_micros(number(value)?).ok_or("invalid timestamp")?;
+            Token::Text(&scalar::format_timestamp(time)).write(out);
         }
         ("Enum", _) => Token::Text(&case_name(text(value)?)).write(out),
         ("Flags", flags) => {

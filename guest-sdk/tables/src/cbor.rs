@@ -4,8 +4,8 @@
 //! in `docs/design/record-format.md`, and the test vectors shared by all SDKs are in
 //! `vectors.json`.
 
-pub use self::de::{from_bytes, take};
-pub use self::ser::{append, check_json, to_bytes};
+pub use self::de::from_bytes;
+pub use self::ser::{arguments, check_json, to_bytes};
 
 mod de;
 mod ser;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::TableError;
 use crate::error::TableErrorKind::{self, Corrupt, Invalid};
-use crate::limits::{INDEXES_MAX, SCHEMA_BYTES_MAX};
+use crate::limits::{FORMER_VERSIONS_MAX, INDEXES_MAX, SCHEMA_BYTES_MAX};
 use crate::schema::{Field, Index, check_fields, check_key, check_name};
 
 /// A registered table.
@@ -24,10 +24,12 @@ pub struct Descriptor {
     pub version: u32,
     /// The epoch that created the table or introduced this version.
     pub since: u64,
-    /// The fields that any component has declared for this version.
+    /// The fields that any component has declared for this version, in the order of the stored
+    /// values.
     pub fields: Vec<Field>,
-    /// The highest id that a field has had.
-    pub last_field_id: u32,
+    /// The most recent of the earlier versions, whose rows may still be in the change log.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<FormerVersion>,
     /// The fields of the primary key, starting with the tag.
     pub key: Vec<String>,
     /// The indexes, all of which are complete.
@@ -54,6 +56,16 @@ pub enum TableState {
     Dropping,
     /// Only the descriptor remains, to preserve the revision.
     Dropped,
+}
+
+/// The fields that a table had before a migration, or before it was dropped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FormerVersion {
+    pub version: u32,
+    /// The first epoch of the version.
+    pub since: u64,
+    pub fields: Vec<Field>,
 }
 
 /// A registered index.
@@ -92,13 +104,22 @@ impl Descriptor {
         let is_ordered = [self.since, self.epoch, self.revision, i64::MAX as u64].is_sorted();
         let is_foreign = |it: &Descriptor| it.name != self.name || it.target.is_some();
         if !is_ordered
-            || self.last_field_id > i32::MAX as u32
+            || self.former.len() > FORMER_VERSIONS_MAX
             || self.target.as_deref().is_some_and(is_foreign)
         {
             return Err(Invalid.error("the descriptor is inconsistent"));
         }
         self.indexes.iter().try_for_each(|it| it.index.validate(&self.fields))?;
+        self.former.iter().try_for_each(|it| check_fields(&it.fields))?;
         self.target.iter().try_for_each(|target| target.validate())
+    }
+
+    /// Returns the version and the fields of the rows written in an epoch, if they are known.
+    pub fn version_at(&self, epoch: u64) -> Option<(u32, &[Field])> {
+        if epoch >= self.since {
+            return (epoch <= self.epoch).then_some((self.version, &self.fields));
+        }
+        self.former.iter().rfind(|it| it.since <= epoch).map(|it| (it.version, &it.fields[..]))
     }
 
     /// Returns false if the table has been dropped.

@@ -6,9 +6,10 @@
 
 use std::fmt::{self, Display};
 
-use crate::descriptor::{Descriptor, IndexDescriptor, TableState, unregistered};
+use crate::descriptor::{Descriptor, FormerVersion, IndexDescriptor, TableState, unregistered};
 use crate::error::{TableError, TableErrorKind};
 use crate::layout::checksum;
+use crate::limits::FORMER_VERSIONS_MAX;
 use crate::schema::{Field, Index, IndexKind, Schema, check_size, field};
 use crate::types::{Type, list};
 
@@ -66,7 +67,7 @@ pub enum Change {
 /// the table would exceed a limit.
 pub fn plan(table: Option<&Descriptor>, declared: &Schema) -> Result<Plan, TableError> {
     let epoch = table.map_or(0, |table| table.revision) + 1;
-    let (changes, target) = match table.filter(|table| table.is_live()) {
+    let (changes, mut target) = match table.filter(|table| table.is_live()) {
         None => (vec![Change::Create], Descriptor::new(declared, epoch)),
         Some(table) => {
             table.check(declared, Use::Registration)?;
@@ -76,8 +77,18 @@ pub fn plan(table: Option<&Descriptor>, declared: &Schema) -> Result<Plan, Table
     if changes.iter().all(Change::is_note) {
         return Ok(Plan { changes, target: None });
     }
+    if let Some(Descriptor { version, since, fields, former, .. }) =
+        table.filter(|it| it.since != target.since).cloned()
+    {
+        target.former = former;
+        target.former.push(FormerVersion { version, since, fields });
+    }
     // Later steps make the revision and the state a few bytes longer.
-    let checked = target.validate().and_then(|()| check_size(target.encode().len() + 64));
+    let fits = |target: &Descriptor| check_size(target.encode().len() + 64);
+    while target.former.len() > if fits(&target).is_ok() { FORMER_VERSIONS_MAX } else { 0 } {
+        target.former.remove(0);
+    }
+    let checked = target.validate().and_then(|()| fits(&target));
     checked.map_err(|error| error.within(&declared.name))?;
     Ok(Plan { changes, target: Some(target) })
 }
@@ -119,8 +130,8 @@ impl Descriptor {
             state: TableState::Ready,
             version,
             since: epoch,
-            last_field_id: fields.len() as u32,
-            fields: fields.iter().zip(1..).map(|(it, id)| registered(it, Some(id), &[])).collect(),
+            former: vec![],
+            fields: fields.iter().map(registered).collect(),
             key,
             indexes: indexes
                 .into_iter()
@@ -223,15 +234,8 @@ impl Descriptor {
             next.indexes.clear();
         }
         for new in &declared.fields {
-            match new.position_in(&self.fields) {
-                None => {
-                    next.last_field_id += 1;
-                    next.fields.push(registered(new, Some(next.last_field_id), &[]));
-                }
-                Some(at) if migrates => {
-                    let old = &self.fields[at];
-                    next.fields.push(registered(new, old.id, &old.members));
-                }
+            match new.position_in(&self.fields).filter(|_| !migrates) {
+                None => next.fields.push(registered(new)),
                 Some(at) => merge(&mut next.fields[at], new),
             }
         }
@@ -375,10 +379,8 @@ fn checksum_of(ty: &Type) -> u32 {
     checksum(ty.to_string().as_bytes())
 }
 
-fn registered(declared: &Field, id: Option<u32>, members: &[String]) -> Field {
-    let mut field = Field { id, members: members.into(), widened_from: vec![], ..declared.clone() };
-    field.ty.add_members(&mut field.members);
-    field
+fn registered(declared: &Field) -> Field {
+    Field { widened_from: vec![], ..declared.clone() }
 }
 
 /// Renames and widens a registered field as declared.
@@ -390,7 +392,6 @@ fn merge(field: &mut Field, declared: &Field) {
     if field.ty != declared.ty && declared.ty.covers(&field.ty) {
         field.widened_from.push(checksum_of(&field.ty));
         field.ty = declared.ty.clone();
-        field.ty.add_members(&mut field.members);
     }
 }
 

@@ -8,16 +8,18 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 use crate::cbor::token::Token;
+use crate::codec::Output;
+use crate::descriptor::Descriptor;
 use crate::error::TableError;
 use crate::error::TableErrorKind::{Corrupt, Invalid, NotFound, Pending};
 use crate::layout::{self, ROWS, SEQUENCES, SHADOWS, Selection};
 use crate::limits::{PAGE_ROWS_BYTES, PAGE_ROWS_MAX};
-use crate::row::Row;
+use crate::row::{Row, Values};
 use crate::scans::Scans;
-use crate::schema::{Field, Index, Schema, field, position};
+use crate::schema::{Encoding, Field, Index, Schema, field, position};
 use crate::shadow::{is_stale, load};
 use crate::store::{CallStore, Item, Page};
-use crate::value::Value;
+use crate::value::{Value, count_values};
 use crate::write::{Total, duplicate, replace};
 
 /// An operation on a table.
@@ -31,6 +33,7 @@ pub enum Operation {
     Scan,
     Total,
     NextId,
+    GetMany,
 }
 
 /// Executes an operation for a function that declares the table as `schema`.
@@ -44,25 +47,35 @@ pub fn execute<S: CallStore>(
     operation: Operation,
     input: &[u8],
 ) -> Result<Vec<u8>, S::Error> {
-    let input = Value::decode(input)?.into_list()?;
-    let mut table = Table { store, scans, schema };
-    Ok(match operation {
-        Operation::Get => table.get(input)?,
-        Operation::Insert | Operation::Update | Operation::Upsert => {
-            table.put(operation, input)?;
-            vec![]
-        }
-        Operation::Delete => Value::Bool(table.delete(input)?).encode(),
-        Operation::Scan => table.scan(input)?,
-        Operation::Total => Value::from(table.total(input)?).encode(),
-        Operation::NextId => Value::from(table.next_id(input)?).encode(),
-    })
+    let mut table =
+        Table { store, scans, schema, selected: None, out: Output::new(schema.encoding) };
+    let list = |store: &mut S| -> Result<_, S::Error> {
+        store.charge(count_values(input))?;
+        Ok(Value::decode(input)?.into_list()?)
+    };
+    match operation {
+        Operation::Insert | Operation::Update | Operation::Upsert => table.put(operation, input),
+        Operation::Get => list(table.store).and_then(|key| table.get(key)),
+        Operation::GetMany => list(table.store).and_then(|input| table.get_many(input)),
+        Operation::Delete => list(table.store)
+            .and_then(|key| table.delete(key))
+            .map(|existed| table.out.token(Token::Bool(existed))),
+        Operation::Scan => list(table.store).and_then(|input| table.scan(input)),
+        Operation::Total => list(table.store).and_then(|input| table.total(input)),
+        Operation::NextId => list(table.store)
+            .and_then(|input| table.next_id(input))
+            .map(|id| table.out.token(Token::Unsigned(id.into()))),
+    }?;
+    Ok(table.out.finish())
 }
 
 struct Table<'a, S> {
     store: &'a mut S,
     scans: &'a mut Scans,
     schema: &'a Schema,
+    /// The positions of the declared fields to return, unless all are wanted.
+    selected: Option<Vec<usize>>,
+    out: Output,
 }
 
 /// The keys of a selection, and the prefix of the rows or the index.
@@ -93,45 +106,122 @@ impl<'a, S: CallStore> Table<'a, S> {
         self.store.get(key)
     }
 
-    /// Appends a flag that is true for a row of the previous version, and the row's values.
-    fn output(&mut self, key: &[u8], stored: &[u8], out: &mut Vec<u8>) -> Result<(), S::Error> {
+    /// Appends a row to the output.
+    fn output(&mut self, key: &[u8], stored: &[u8]) -> Result<(), S::Error> {
         let table = self.store.descriptor(key)?;
         let row = load(self.store, &table, key, stored)?;
         // A historical query runs new code on the table as it was.
         let is_old = table.version < self.schema.version;
-        let previous = self.schema.previous.as_ref().filter(|_| is_old);
-        Token::Bool(previous.is_some()).write(out);
-        Ok(row.project(previous.map_or(&self.schema.fields, |it| &it.fields), out)?)
-    }
-
-    fn get(&mut self, key: Vec<Value>) -> Result<Vec<u8>, S::Error> {
-        let Some(key) = self.key(key)? else { return Ok(Value::Null.encode()) };
-        let Some(stored) = self.read(&key)? else {
-            return self.store.descriptor(&key).map(|_| Value::Null.encode());
+        let Some(previous) = self.schema.previous.as_ref().filter(|_| is_old) else {
+            return Ok(row.project(
+                &self.schema.fields,
+                self.selected.as_deref(),
+                &mut self.out,
+            )?);
         };
-        let mut out = Vec::with_capacity(stored.len());
-        Token::Array(2).write(&mut out);
-        self.output(&key, &stored, &mut out).map(|()| out)
+        self.out.token(Token::Map(1));
+        self.out.key("previous");
+        row.project(&previous.fields, None, &mut self.out)?;
+        self.out.end_map();
+        Ok(())
     }
 
-    fn put(&mut self, operation: Operation, mut values: Vec<Value>) -> Result<(), S::Error> {
+    /// Restricts the output to a list of fields, unless `positions` is null.
+    fn select_fields(&mut self, positions: Value) -> Result<(), TableError> {
+        if positions == Value::Null {
+            return Ok(());
+        }
+        let selected = self.selected.insert(vec![]);
+        for position in positions.into_list()? {
+            let at =
+                (0..self.schema.fields.len()).find(|at| position == Value::Integer(*at as i128));
+            let at = at.filter(|at| !selected.contains(at));
+            selected
+                .push(at.ok_or_else(|| Invalid.error("a selected field is unknown or repeated"))?);
+        }
+        Ok(())
+    }
+
+    fn get(&mut self, key: Vec<Value>) -> Result<(), S::Error> {
+        let key = self.key(key)?;
+        self.look_up(&[key])
+    }
+
+    fn get_many(&mut self, input: Vec<Value>) -> Result<(), S::Error> {
+        let [keys, fields] = exactly(input)?;
+        self.select_fields(fields)?;
+        let keys = keys.into_list()?;
+        if keys.len() > PAGE_ROWS_MAX {
+            return Err(Invalid
+                .error(format!("there are {} keys; the limit is {PAGE_ROWS_MAX}", keys.len()))
+                .into());
+        }
+        let keys = keys.into_iter().map(|key| self.key(key.into_list()?));
+        let keys = keys.collect::<Result<Vec<_>, _>>()?;
+        self.out.token(Token::Array(keys.len()));
+        self.look_up(&keys).map(|()| self.out.end_array())
+    }
+
+    /// Appends a row or null for each key.
+    fn look_up(&mut self, keys: &[Option<Vec<u8>>]) -> Result<(), S::Error> {
+        self.store.prefetch(keys.iter().flatten().map(Vec::as_slice))?;
+        for key in keys {
+            if let Some(key) = key {
+                if let Some(stored) = self.store.get(key)? {
+                    self.output(key, &stored)?;
+                    continue;
+                }
+                self.store.descriptor(key)?;
+            }
+            self.out.token(Token::Null);
+        }
+        Ok(())
+    }
+
+    /// Checks the row that a function writes. Only values in another encoding are decoded.
+    fn values(&mut self, mut input: &[u8]) -> Result<Values, S::Error> {
+        let Schema { fields, encoding, .. } = self.schema;
+        let mut rest = input;
+        if *encoding == Encoding::Cbor
+            && let Some(values) = Values::take_stored(fields, &mut rest)
+            && values.count() == fields.len()
+            && rest.is_empty()
+        {
+            return Ok(values);
+        }
+        self.store.charge(count_values(input))?;
+        let values = Values::take(fields, *encoding, &mut input)?;
+        Ok(input.is_empty().then_some(values).ok_or_else(malformed)?)
+    }
+
+    /// Writes a row, after charging for the keys of its index entries.
+    fn replace(
+        &mut self,
+        table: &Descriptor,
+        key: &[u8],
+        before: Option<&Row<'_>>,
+        after: Option<&Row<'_>>,
+    ) -> Result<(), S::Error> {
+        self.store
+            .charge(table.indexes.iter().map(|it| it.index.fields.len() + table.key.len()).sum())?;
+        replace(self.store, key, before, after)?;
+        Ok(self.scans.record(key, before, after)?)
+    }
+
+    fn put(&mut self, operation: Operation, input: &[u8]) -> Result<(), S::Error> {
         let Schema { name, fields, key, .. } = self.schema;
-        if values.len() != fields.len() {
-            return Err(malformed().into());
-        }
-        for name in key {
-            layout::conform(fields, name, &mut values[position(fields, name)?])?;
-        }
-        let key = key.iter().filter_map(|name| values.get(position(fields, name).ok()?));
-        let key = layout::primary_key(name, ROWS, key)?;
+        let values = self.values(input)?;
+        let key = layout::primary_key(name, ROWS, key.iter().map(|name| values.get(fields, name)))?;
         let stored = self.read(&key)?;
         let table = self.store.descriptor(&key)?;
-        if table.version < self.schema.version
-            || fields.iter().any(|field| position(&table.fields, &field.name).is_err())
-        {
+        let is_registered = |(at, field): (usize, &Field)| {
+            table.fields.get(at).is_some_and(|it| it.name == field.name)
+                || position(&table.fields, &field.name).is_ok()
+        };
+        if table.version < self.schema.version || !fields.iter().enumerate().all(is_registered) {
             return Err(unregistered(name).into());
         }
-        let mut row = Row::new(&table, fields.iter().map(|field| &field.name).zip(values))?;
+        let mut row = Row::declared(&table, fields, values)?;
         let before = match (operation, stored) {
             (Operation::Insert, Some(_)) => return Err(duplicate(&row, None).into()),
             (Operation::Update, None) => {
@@ -143,8 +233,7 @@ impl<'a, S: CallStore> Table<'a, S> {
         if let Some(before) = before.as_ref().filter(|_| fields.len() < table.fields.len()) {
             row.keep_omitted(before, fields.iter().map(|field| &field.name));
         }
-        replace(self.store, &key, before.as_ref(), Some(&row))?;
-        Ok(self.scans.record(&key, before.as_ref(), Some(&row))?)
+        self.replace(&table, &key, before.as_ref(), Some(&row))
     }
 
     fn delete(&mut self, key: Vec<Value>) -> Result<bool, S::Error> {
@@ -153,8 +242,7 @@ impl<'a, S: CallStore> Table<'a, S> {
         let table = self.store.descriptor(&key)?;
         let Some(stored) = stored else { return Ok(false) };
         let before = load(self.store, &table, &key, &stored)?;
-        replace(self.store, &key, Some(&before), None)?;
-        self.scans.record(&key, Some(&before), None)?;
+        self.replace(&table, &key, Some(&before), None)?;
         Ok(true)
     }
 
@@ -207,8 +295,7 @@ impl<'a, S: CallStore> Table<'a, S> {
                 page.items.into_iter().map(|(key, value)| (key, (Some(value), None))).collect();
             let changes = self.scans.changes(keys.with_prefix(), time);
             for (key, undo) in first(changes, reverse, limit + 1) {
-                // This charges for the work.
-                self.store.descriptor(&key)?;
+                self.store.charge(2)?;
                 merged.entry(key).or_insert((None, None)).1 = undo;
             }
             found.more = page.more || merged.len() > limit;
@@ -258,7 +345,9 @@ impl<'a, S: CallStore> Table<'a, S> {
         self.store.prefetch(shadows.iter().map(|key| &key[..]))
     }
 
-    fn scan(&mut self, mut input: Vec<Value>) -> Result<Vec<u8>, S::Error> {
+    fn scan(&mut self, mut input: Vec<Value>) -> Result<(), S::Error> {
+        let fields = if input.len() > 8 { input.pop() } else { None };
+        self.select_fields(fields.unwrap_or_default())?;
         let iterator = if input.len() > 7 { input.pop() } else { None };
         let [index, equal, lower, upper, Value::Bool(reverse), Value::Integer(limit @ 1..), after] =
             exactly(input)?
@@ -268,7 +357,7 @@ impl<'a, S: CallStore> Table<'a, S> {
         let index = (index != Value::Null).then(|| self.index(&index, false)).transpose()?;
         let by = selection([equal, lower, upper])?;
         let Some(all) = self.select(index, by.clone())? else {
-            return Ok(Value::List(vec![false.into(), Value::List(vec![])]).encode());
+            return self.output_page(&Page::default(), index, &[]);
         };
         let mut keys = all.clone();
         match after {
@@ -297,36 +386,57 @@ impl<'a, S: CallStore> Table<'a, S> {
             self.store.prefetch(page.items.iter().map(|(_, row)| &row[..]))?;
         }
         self.prefetch_shadows(&page, index.is_some())?;
-        let mut rows = vec![];
+        self.output_page(&page, index, &all.prefix)
+    }
+
+    /// Writes `[more, CURSORS, [ROW...]]` with as much of a page as fits.
+    fn output_page(
+        &mut self,
+        page: &Page,
+        index: Option<&Index>,
+        prefix: &[u8],
+    ) -> Result<(), S::Error> {
         let mut count = 0;
         while let Some((key, value)) =
-            page.items.get(count).filter(|_| rows.len() < PAGE_ROWS_BYTES)
+            page.items.get(count).filter(|_| self.out.size() < PAGE_ROWS_BYTES)
         {
-            Token::Array(3).write(&mut rows);
-            Token::Bytes(&layout::cursor(&all.prefix, key)).write(&mut rows);
             if let Some(Index { name, .. }) = index {
                 let dangling = || Corrupt.error(format!("index {name} refers to a missing row"));
                 let stored = self.store.get(value)?.ok_or_else(dangling)?;
-                self.output(value, &stored, &mut rows)?;
+                self.output(value, &stored)?;
             } else {
-                self.output(key, value, &mut rows)?;
+                self.output(key, value)?;
             }
             count += 1;
         }
-        let (more, mut out) = (page.more || count < page.items.len(), vec![]);
-        for token in [Token::Array(2), Token::Bool(more), Token::Array(count)] {
-            token.write(&mut out);
-        }
-        out.append(&mut rows);
-        Ok(out)
+        let mut rows = std::mem::take(&mut self.out.items);
+        self.out.token(Token::Array(3));
+        self.out.token(Token::Bool(page.more || count < page.items.len()));
+        self.out.token(Token::Bytes(&cursors(prefix, &page.items[..count])));
+        self.out.token(Token::Array(count));
+        self.out.items.append(&mut rows);
+        self.out.end_array();
+        self.out.end_array();
+        Ok(())
     }
 
-    fn total(&mut self, input: Vec<Value>) -> Result<Total, S::Error> {
+    fn total(&mut self, input: Vec<Value>) -> Result<(), S::Error> {
         let [index, equal, lower, upper] = exactly(input)?;
-        let (index, mut total) = (self.index(&index, true)?, Total::default());
-        let Some(mut keys) = self.select(Some(index), selection([equal, lower, upper])?)? else {
-            return Ok(total);
-        };
+        let index = self.index(&index, true)?;
+        let total = self.add_up(index, selection([equal, lower, upper])?)?;
+        self.out.token(Token::Array(2));
+        self.out.token(Token::integer(total.count));
+        self.out.token(match total.typed_sum(&self.schema.fields, index)? {
+            Value::Decimal(sum) => Token::Decimal(sum),
+            _ => Token::integer(total.sum),
+        });
+        self.out.end_array();
+        Ok(())
+    }
+
+    fn add_up(&mut self, index: &Index, by: Selection) -> Result<Total, S::Error> {
+        let mut total = Total::default();
+        let Some(mut keys) = self.select(Some(index), by)? else { return Ok(total) };
         loop {
             let page = self.page(&keys, false, PAGE_ROWS_MAX)?;
             for (_, cell) in &page.items {
@@ -395,7 +505,7 @@ impl<'a, S: CallStore> Table<'a, S> {
 /// after it. Continuing after an id in the upper half of its type could exhaust the sequence.
 pub fn id_of(row: &Row<'_>) -> Option<u64> {
     let max = id_max(&row.table.fields, &row.table.key)?;
-    let Value::Integer(id) = *row.get(&row.table.key[1]) else { return None };
+    let Value::Integer(id) = row.get(&row.table.key[1]) else { return None };
     id.try_into().ok().filter(|_| id <= max / 2)
 }
 
@@ -410,6 +520,22 @@ fn id_max(fields: &[Field], key: &[String]) -> Option<i128> {
 /// `Corrupt` if the value is not a record of an unsigned integer.
 pub fn decode_id(stored: &[u8]) -> Result<u64, TableError> {
     crate::cbor::from_bytes(stored).map_err(|_| Corrupt.error("a sequence is corrupt"))
+}
+
+/// Returns the offsets at which each cursor starts and the last one ends, and then the cursors.
+fn cursors(prefix: &[u8], items: &[Item]) -> Vec<u8> {
+    const OFFSET_BYTES: usize = size_of::<u32>();
+    let suffix = layout::cursor(prefix, prefix);
+    let mut out = vec![0; OFFSET_BYTES * (items.len() + 1)];
+    for at in 0..=items.len() {
+        let offset = out.len() as u32;
+        out[OFFSET_BYTES * at..][..OFFSET_BYTES].copy_from_slice(&offset.to_le_bytes());
+        if let Some((key, _)) = items.get(at) {
+            out.extend_from_slice(&key[prefix.len()..]);
+            out.extend_from_slice(&suffix);
+        }
+    }
+    out
 }
 
 fn selection([equal, lower, upper]: [Value; 3]) -> Result<Selection, TableError> {

@@ -11,10 +11,14 @@
 //! @table/NAME/log/{TAG}(key)                               a change marker, which is empty
 //! ```
 //!
+//! An integer tag is preceded by bytes that make it sort numerically, as in `b{12}`.
+//!
 //! An entry of a unique index omits the primary key unless a field is null, so that duplicates
 //! collide. Guarantees that entries sort by their fields and then by primary key, and that all keys
 //! of a table share one prefix, to which permissions and quotas can refer.
 
+use std::borrow::Borrow;
+use std::io::Write;
 use std::ops::{Bound, Range};
 
 use crate::descriptor::{Descriptor, IndexDescriptor};
@@ -82,14 +86,14 @@ pub fn index_prefix(table: &str, index: &IndexDescriptor) -> Vec<u8> {
 ///
 /// # Errors
 /// `Invalid` if the tag is empty or contains `}`, or if the key is too long.
-pub fn primary_key<'a>(
+pub fn primary_key(
     table: &str,
     part: &str,
-    values: impl IntoIterator<Item = &'a Value>,
+    values: impl IntoIterator<Item: Borrow<Value>>,
 ) -> Result<Vec<u8>, TableError> {
     let (mut key, mut values) = (prefix(table, part), values.into_iter());
-    append_tag(&mut key, values.next().unwrap_or(&Value::Null))?;
-    values.for_each(|value| append(&mut key, value, false));
+    append_tag(&mut key, values.next().as_ref().map_or(&Value::Null, Borrow::borrow))?;
+    values.for_each(|value| append(&mut key, value.borrow(), false));
     checked(key)
 }
 
@@ -143,7 +147,7 @@ pub fn pointed_key(table: &str, pointer: &[u8]) -> Vec<u8> {
 /// `Invalid` if the key is too long.
 pub fn entry_key(row: &Row<'_>, entry: &IndexDescriptor) -> Result<Option<Vec<u8>>, TableError> {
     let (table, index) = (row.table, &entry.index);
-    let is_null = |name: &String| *row.get(name) == Value::Null;
+    let is_null = |name: &String| row.get(name) == Value::Null;
     if index.global && is_null(&index.fields[0]) {
         return Ok(None);
     }
@@ -154,7 +158,7 @@ pub fn entry_key(row: &Row<'_>, entry: &IndexDescriptor) -> Result<Option<Vec<u8
         key.push(Cell::Calls as u8);
     } else if index.kind == IndexKind::Index || index.fields.iter().any(is_null) {
         let names = &table.key[usize::from(!index.global)..];
-        names.iter().for_each(|name| append(&mut key, row.get(name), false));
+        names.iter().for_each(|name| append(&mut key, &row.get(name), false));
     }
     checked(key).map(Some).map_err(|error| error.within(format_args!("index {}", index.name)))
 }
@@ -337,40 +341,54 @@ pub(crate) fn conform(fields: &[Field], name: &str, value: &mut Value) -> Result
 fn append_all<'a>(
     key: &mut Vec<u8>,
     index: Option<&Index>,
-    mut values: impl Iterator<Item = (&'a String, &'a Value)>,
+    mut values: impl Iterator<Item = (&'a String, impl Borrow<Value>)>,
 ) -> Result<(), TableError> {
+    let is_descending = |name| index.is_some_and(|index| index.descending.contains(name));
     match values.next() {
-        Some((_, value)) if index.is_some_and(|it| it.global) => append_global_tag(key, value),
-        Some((_, value)) => append_tag(key, value)?,
+        Some((name, value)) if index.is_some_and(|it| it.global) => {
+            append_global_tag(key, value.borrow(), is_descending(name))
+        }
+        Some((_, value)) => append_tag(key, value.borrow())?,
         None => {}
     }
-    for (name, value) in values {
-        append(key, value, index.is_some_and(|index| index.descending.contains(name)));
-    }
+    values.for_each(|(name, value)| append(key, value.borrow(), is_descending(name)));
     Ok(())
 }
 
 /// Appends a row's tag as text, so that the key `{TAG}` routes a call to the row.
 fn append_tag(key: &mut Vec<u8>, tag: &Value) -> Result<(), TableError> {
-    key.push(b'{');
-    match tag {
-        Value::Text(text) if !text.is_empty() && !text.contains('}') => key.extend(text.as_bytes()),
-        Value::Integer(number) => key.extend(number.to_string().as_bytes()),
+    // Writing to a vector cannot fail.
+    let _ = match tag {
+        Value::Text(text) if !text.is_empty() && !text.contains('}') => write!(key, "{{{text}}}"),
+        Value::Uuid(id) => write!(key, "{{{id}}}"),
+        Value::Integer(number) => {
+            // A letter gives the sign and the number of digits. The digits of a negative number
+            // sort in reverse, so their complements come first.
+            let magnitude = number.unsigned_abs() as u64;
+            let exponent = magnitude.checked_ilog10().unwrap_or(0) as u8;
+            if *number < 0 {
+                key.push(b'Z' - exponent);
+                key.extend(magnitude.to_string().bytes().map(|digit| b'9' - digit + b'0'));
+                write!(key, "{{-{magnitude}}}")
+            } else {
+                key.push(b'a' + exponent);
+                write!(key, "{{{magnitude}}}")
+            }
+        }
         other => return Err(other.mismatch("a non-empty tag without }")),
-    }
-    key.push(b'}');
+    };
     Ok(())
 }
 
-/// Appends any value as a tag. Percent-encoding keeps it from closing the braces.
-fn append_global_tag(key: &mut Vec<u8>, value: &Value) {
+/// Appends any value as a tag. An escape that preserves the order keeps it from closing the braces.
+fn append_global_tag(key: &mut Vec<u8>, value: &Value, is_descending: bool) {
     let mut element = vec![];
-    append(&mut element, value, false);
+    append(&mut element, value, is_descending);
     key.push(b'{');
     for byte in element {
         match byte {
-            b'}' => key.extend(b"%7D"),
-            b'%' => key.extend(b"%25"),
+            b'|' => key.extend(b"|0"),
+            b'}' => key.extend(b"|1"),
             _ => key.push(byte),
         }
     }
@@ -383,6 +401,10 @@ fn append(key: &mut Vec<u8>, value: &Value, is_descending: bool) {
         Value::Integer(it) => {
             tuple::append_integer(key, (*it < 0) != is_descending, it.unsigned_abs() as u64);
         }
+        // A key's type fixes the scale.
+        Value::Decimal(it) => append(key, &it.mantissa().into(), is_descending),
+        Value::Timestamp(it) => append(key, &it.timestamp_micros().into(), is_descending),
+        Value::Uuid(id) => key.extend([tuple::UUID].iter().chain(id.as_bytes())),
         Value::Float(number) => tuple::append_float(key, *number, is_descending),
         Value::Text(text) => tuple::append_string(key, tuple::TEXT, text.as_bytes()),
         Value::Bytes(bytes) => tuple::append_string(key, tuple::BYTES, bytes),

@@ -9,8 +9,10 @@
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `limits`, `error`: bounds and errors
+//! - `scalar`: decimals, timestamps and UUIDs
 //! - `cbor`, `tuple`: the encodings of values and keys
 //! - `value`, `types`, `schema`: dynamic values, their types, and table declarations
+//! - `codec`: the stored encoding of typed values, and the messages to functions
 //! - `component`: the schemas in a WebAssembly component
 //! - `descriptor`: a table's registered schema and the state of its schema change
 //! - `row`, `layout`: stored rows, and the keys of rows and index entries
@@ -22,6 +24,7 @@
 
 pub mod limits;
 mod error;
+pub mod scalar;
 pub mod cbor;
 pub mod tuple;
 #[cfg(not(target_arch = "wasm32"))]
@@ -30,6 +33,8 @@ pub mod value;
 pub mod types;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod schema;
+#[cfg(not(target_arch = "wasm32"))]
+pub mod codec;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod component;
 #[cfg(not(target_arch = "wasm32"))]
@@ -52,3 +57,4 @@ pub mod scans;
 pub mod guest;
 
 pub use error::{TableError, TableErrorKind};
+pub use {chrono, rust_decimal, uuid};

@@ -13,7 +13,7 @@ pub const INDEXES_MAX: usize = 16;
 /// Maximum number of fields in a primary key or an index, which bounds the work per key.
 pub const KEY_FIELDS_MAX: usize = 8;
 
-/// Maximum length of the name of a table, field or index. Names are stored in keys and rows.
+/// Maximum length of the name of a table, field or index. Names are stored in keys.
 pub const IDENTIFIER_BYTES_MAX: usize = 48;
 
 /// Maximum nesting depth of a field's type, which bounds recursion.
@@ -37,3 +37,9 @@ pub const PAGE_ROWS_MAX: usize = 1000;
 
 /// The size at which a function's page of rows ends, so that it fits in the function's memory.
 pub const PAGE_ROWS_BYTES: usize = 256 << 10;
+
+/// Maximum precision of a decimal field, so that its digits fit in a 64-bit key.
+pub const DECIMAL_DIGITS_MAX: u8 = 18;
+
+/// Maximum number of earlier versions whose fields a descriptor keeps, for watches that lag.
+pub const FORMER_VERSIONS_MAX: usize = 8;

@@ -1,26 +1,118 @@
 //! [`Row`]: a row as it is stored.
 //!
-//! A row is a record (`docs/design/record-format.md`): a map from [`EPOCH`] to the descriptor's
-//! epoch at the time of the write, and from each field's name to its value. Guarantees that a `Row`
-//! has one well-typed value per field; fields added since the write have their defaults.
+//! A row is two CBOR items: the descriptor's epoch at the time of the write, and an array of values
+//! (`codec.rs`). A field's id is its position in the descriptor, which never changes within a
+//! version. Guarantees that a `Row` has one well-typed value per field; fields added since the write
+//! have their defaults. Values are decoded only when they are needed.
 
-use crate::cbor::token::{PREFIX, Token};
+use std::ops::Range;
+
+use crate::cbor::token::Token;
+use crate::codec::Output;
 use crate::descriptor::Descriptor;
 use crate::error::TableError;
 use crate::error::TableErrorKind::{Corrupt, Invalid, Schema};
 use crate::limits::ROW_BYTES_MAX;
-use crate::schema::{Field, position};
+use crate::schema::{Encoding, Field, position};
 use crate::types::list;
 use crate::value::Value;
 
-/// The name of the first entry of a stored row. It is not a valid field name.
-pub const EPOCH: &str = "$";
-
 /// A row, with a value for each of its table's fields.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub struct Row<'a> {
     pub table: &'a Descriptor,
-    values: Vec<Value>,
+    values: Values,
+}
+
+/// Checked values in the stored encoding.
+#[derive(Clone, Debug, Default)]
+pub struct Values {
+    bytes: Vec<u8>,
+    /// The place of each value in `bytes`. An empty range is a value that is still missing.
+    spans: Vec<Range<usize>>,
+}
+
+impl Values {
+    /// Takes an array with a value for each field, if it has the stored encoding.
+    pub(crate) fn take_stored(fields: &[Field], input: &mut &[u8]) -> Option<Values> {
+        let mut rest = *input;
+        let Token::Array(length) = Token::read(&mut rest).ok()? else { return None };
+        let mut spans = Vec::with_capacity(fields.len());
+        for field in fields.get(..length)? {
+            let start = input.len() - rest.len();
+            field.ty.skip(&mut rest)?;
+            spans.push(start..input.len() - rest.len());
+        }
+        Some(Values { bytes: input.split_off(..input.len() - rest.len())?.into(), spans })
+    }
+
+    /// Takes a row that a function has written, and converts values as necessary.
+    ///
+    /// # Errors
+    /// `Invalid` unless it is an array with a value of the right type for each field.
+    pub fn take(
+        fields: &[Field],
+        encoding: Encoding,
+        input: &mut &[u8],
+    ) -> Result<Values, TableError> {
+        if Token::read(input).ok() != Some(Token::Array(fields.len())) {
+            return Err(Invalid.error(format!("expected a row of {} values", fields.len())));
+        }
+        let mut values = Values::missing(fields.len());
+        for (at, field) in fields.iter().enumerate() {
+            let value = match encoding {
+                Encoding::Cbor => field.ty.take(input),
+                // In a dynamic language, an array in place of a record is a mistake.
+                Encoding::Json => {
+                    Value::take(input).and_then(|mut it| field.ty.conform(&mut it).map(|()| it))
+                }
+            };
+            values.set(at, field, &value.map_err(|error| error.within(&field.name))?);
+        }
+        Ok(values)
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.spans.len()
+    }
+
+    /// Decodes the value of one of the fields that these values were checked against.
+    pub(crate) fn get(&self, fields: &[Field], name: &str) -> Value {
+        position(fields, name).map_or(Value::Null, |at| self.decode(at, &fields[at]))
+    }
+
+    fn missing(count: usize) -> Values {
+        Values { bytes: Vec::with_capacity(256), spans: vec![0..0; count] }
+    }
+
+    fn encoded(&self, at: usize) -> &[u8] {
+        &self.bytes[self.spans[at].clone()]
+    }
+
+    fn decode(&self, at: usize, field: &Field) -> Value {
+        field.ty.take(&mut self.encoded(at)).expect("the value has been checked")
+    }
+
+    fn set(&mut self, at: usize, field: &Field, value: &Value) {
+        let start = self.bytes.len();
+        field.ty.write(value, &mut self.bytes);
+        self.spans[at] = start..self.bytes.len();
+    }
+
+    fn with_defaults(mut self, fields: &[Field]) -> Result<Values, TableError> {
+        self.spans.resize(fields.len(), 0..0);
+        for (at, field) in fields.iter().enumerate() {
+            if self.spans[at].is_empty() {
+                let missing = || Invalid.error(format!("missing field {}", field.name));
+                self.set(at, field, &field.default_value().ok_or_else(missing)?);
+            }
+        }
+        Ok(self)
+    }
+
+    fn into_entries(self, fields: &[Field]) -> Vec<(String, Value)> {
+        fields.iter().enumerate().map(|(at, it)| (it.name.clone(), self.decode(at, it))).collect()
+    }
 }
 
 impl<'a> Row<'a> {
@@ -33,19 +125,39 @@ impl<'a> Row<'a> {
         entries: impl IntoIterator<Item = (impl AsRef<str>, Value)>,
     ) -> Result<Self, TableError> {
         let fields = &table.fields;
-        let mut values = vec![None; fields.len()];
+        let mut values = Values::missing(fields.len());
         for (name, mut value) in entries {
-            let (name, at) = (name.as_ref(), position(fields, name.as_ref())?);
+            let name = name.as_ref();
+            let at = position(fields, name)?;
             fields[at].ty.conform(&mut value).map_err(|error| error.within(name))?;
-            if values[at].replace(value).is_some() {
+            if !values.spans[at].is_empty() {
                 return Err(Invalid.error(format!("duplicate field {name}")));
             }
+            values.set(at, &fields[at], &value);
         }
-        let values = values.into_iter().zip(fields).map(|(value, field)| {
-            let missing = || Invalid.error(format!("missing field {}", field.name));
-            value.or_else(|| field.default_value()).ok_or_else(missing)
-        });
-        Ok(Self { table, values: values.collect::<Result<_, _>>()? })
+        Ok(Self { table, values: values.with_defaults(fields)? })
+    }
+
+    /// Builds a row from the values of the fields that a function declares.
+    ///
+    /// # Errors
+    /// `Invalid` if a field is unknown or has a narrower type, or if a required one is omitted.
+    pub fn declared(
+        table: &'a Descriptor,
+        fields: &[Field],
+        given: Values,
+    ) -> Result<Self, TableError> {
+        let mut spans = vec![0..0; table.fields.len()];
+        for (from, field) in fields.iter().enumerate() {
+            let at = field.position_near(&table.fields, from);
+            let at = at.map_or_else(|| position(&table.fields, &field.name), Ok)?;
+            let ty = &table.fields[at].ty;
+            if !ty.is_same_scalar(&field.ty) && ty.skip(&mut given.encoded(from)).is_none() {
+                return Err(given.decode(from, field).mismatch(ty).within(&field.name));
+            }
+            spans[at] = given.spans[from].clone();
+        }
+        Ok(Self { table, values: Values { spans, ..given }.with_defaults(&table.fields)? })
     }
 
     /// Decodes a stored row.
@@ -53,12 +165,10 @@ impl<'a> Row<'a> {
     /// # Errors
     /// `Corrupt` if the row does not match the descriptor, or has another version.
     pub fn decode(table: &'a Descriptor, bytes: &[u8]) -> Result<Self, TableError> {
-        let epochs = table.since..=table.epoch;
-        let row = match untyped(bytes).filter(|(epoch, _)| epochs.contains(epoch)) {
-            Some((_, entries)) => Self::new(table, entries),
-            None => Err(Invalid.error("invalid header")),
-        };
-        row.map_err(|error| Corrupt.error(format!("a row of {} is corrupt: {error}", table.name)))
+        let is_current =
+            epoch_of(bytes).is_some_and(|it| (table.since..=table.epoch).contains(&it));
+        let values = stored_values(&table.fields, bytes).filter(|_| is_current);
+        Ok(Self { table, values: values.ok_or_else(|| corrupt(table))? })
     }
 
     /// Returns the stored representation.
@@ -66,15 +176,10 @@ impl<'a> Row<'a> {
     /// # Errors
     /// `Invalid` if the row is too large.
     pub fn encode(&self) -> Result<Vec<u8>, TableError> {
-        let mut out = Vec::with_capacity(256);
-        out.extend_from_slice(&PREFIX);
-        Token::Map(1 + self.table.fields.len()).write(&mut out);
-        Token::Text(EPOCH).write(&mut out);
+        let mut out = Vec::with_capacity(self.values.bytes.len() + 16);
         Token::Unsigned(self.table.epoch.into()).write(&mut out);
-        for (field, value) in self.table.fields.iter().zip(&self.values) {
-            Token::Text(&field.name).write(&mut out);
-            value.write(&mut out);
-        }
+        Token::Array(self.values.count()).write(&mut out);
+        (0..self.values.count()).for_each(|at| out.extend_from_slice(self.values.encoded(at)));
         if out.len() > ROW_BYTES_MAX {
             let bytes = out.len();
             return Err(
@@ -85,32 +190,53 @@ impl<'a> Row<'a> {
     }
 
     /// Returns the value of a field, or null if the row has no such field.
-    pub fn get(&self, name: &str) -> &Value {
-        position(&self.table.fields, name).map_or(&Value::Null, |at| &self.values[at])
+    pub fn get(&self, name: &str) -> Value {
+        self.values.get(&self.table.fields, name)
+    }
+
+    /// Returns true if a field has the same value in another row of the table.
+    pub(crate) fn agrees_with(&self, other: &Row<'_>, name: &str) -> bool {
+        position(&self.table.fields, name)
+            .is_ok_and(|at| self.values.encoded(at) == other.values.encoded(at))
     }
 
     /// Copies from `before` the fields that the writer of this row did not name.
     pub fn keep_omitted<'n>(&mut self, before: &Row<'_>, named: impl Iterator<Item = &'n String>) {
         let named: Vec<_> = named.flat_map(|name| position(&self.table.fields, name)).collect();
-        for at in (0..self.values.len()).filter(|at| !named.contains(at)) {
-            self.values[at].clone_from(&before.values[at]);
+        for at in (0..self.values.count()).filter(|at| !named.contains(at)) {
+            let start = self.values.bytes.len();
+            self.values.bytes.extend_from_slice(before.values.encoded(at));
+            self.values.spans[at] = start..self.values.bytes.len();
         }
     }
 
-    /// Appends the values of `fields` as a CBOR array. Unregistered fields have their defaults.
+    /// Appends the values of `fields` as an array, or of those at the positions `selected`.
+    /// Unregistered fields have their defaults.
     ///
     /// # Errors
     /// `Schema` if a field has been widened, and its value does not fit the declared type.
-    pub fn project(&self, fields: &[Field], out: &mut Vec<u8>) -> Result<(), TableError> {
-        Token::Array(fields.len()).write(out);
-        for wanted in fields {
-            let Some(at) = wanted.position_in(&self.table.fields) else {
-                wanted.default_value().unwrap_or_default().write(out);
+    pub fn project(
+        &self,
+        fields: &[Field],
+        selected: Option<&[usize]>,
+        out: &mut Output,
+    ) -> Result<(), TableError> {
+        let count = selected.map_or(fields.len(), <[_]>::len);
+        out.token(Token::Array(count));
+        for declared in (0..count).map(|at| selected.map_or(at, |it| it[at])) {
+            let wanted = &fields[declared];
+            let Some(at) = wanted.position_near(&self.table.fields, declared) else {
+                let default = Values::default().with_defaults(std::slice::from_ref(wanted))?;
+                out.stored(&wanted.ty, default.encoded(0));
                 continue;
             };
-            if !self.table.fields[at].widened_from.is_empty()
-                && let Err(error) = wanted.ty.conform(&mut self.values[at].clone())
+            let field = &self.table.fields[at];
+            if !field.ty.is_same_scalar(&wanted.ty)
+                && wanted.ty.skip(&mut self.values.encoded(at)).is_none()
             {
+                let mut value = self.values.decode(at, field);
+                let error =
+                    wanted.ty.conform(&mut value).err().unwrap_or(value.mismatch(&wanted.ty));
                 return Err(Schema.error(format!(
                     "field {} in row {} of {} needs a newer component: {error}",
                     wanted.name,
@@ -118,14 +244,15 @@ impl<'a> Row<'a> {
                     self.table.name
                 )));
             }
-            self.values[at].write(out);
+            out.stored(&wanted.ty, self.values.encoded(at));
         }
+        out.end_array();
         Ok(())
     }
 
     /// Returns the name and value of each field.
     pub fn into_entries(self) -> Vec<(String, Value)> {
-        self.table.fields.iter().map(|field| field.name.clone()).zip(self.values).collect()
+        self.values.into_entries(&self.table.fields)
     }
 
     /// Formats some fields for an error message, as a JSON object.
@@ -135,20 +262,30 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Returns the epoch and the stored fields of a row, without a descriptor.
-pub fn untyped(bytes: &[u8]) -> Option<(u64, Vec<(String, Value)>)> {
-    let epoch = epoch_of(bytes)?;
-    let Value::Map(mut entries) = Value::from_record(bytes)? else { return None };
-    entries.remove(0);
-    Some((epoch, entries))
+/// Decodes a row whose version has these fields; see [`Descriptor::version_at`].
+///
+/// # Errors
+/// `Corrupt` if the row does not match them.
+pub fn entries(
+    table: &Descriptor,
+    fields: &[Field],
+    stored: &[u8],
+) -> Result<Vec<(String, Value)>, TableError> {
+    Ok(stored_values(fields, stored).ok_or_else(|| corrupt(table))?.into_entries(fields))
 }
 
 /// Returns the epoch of a stored row without decoding its fields.
-pub fn epoch_of(bytes: &[u8]) -> Option<u64> {
-    let mut input = bytes.strip_prefix(&PREFIX)?;
-    let mut next = || Token::read(&mut input).ok();
-    match (next()?, next()?, next()?) {
-        (Token::Map(1..), Token::Text(EPOCH), Token::Unsigned(epoch)) => epoch.try_into().ok(),
-        _ => None,
-    }
+pub fn epoch_of(mut bytes: &[u8]) -> Option<u64> {
+    Token::read(&mut bytes).ok()?.to_integer()?.try_into().ok()
+}
+
+fn stored_values(fields: &[Field], mut stored: &[u8]) -> Option<Values> {
+    Token::read(&mut stored).ok()?;
+    let values = Values::take_stored(fields, &mut stored).filter(|_| stored.is_empty())?;
+    values.with_defaults(fields).ok()
+}
+
+/// Returns the error for a row that cannot be decoded.
+pub fn corrupt(table: &Descriptor) -> TableError {
+    Corrupt.error(format!("a row of {} is corrupt: it does not match the schema", table.name))
 }

@@ -35,6 +35,25 @@ pub struct Schema {
     pub indexes: Vec<Index>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Previous>,
+    #[serde(default, skip_serializing_if = "Encoding::is_default")]
+    pub encoding: Encoding,
+}
+
+/// The encoding in which a function receives rows; see `wit/aspen.wit`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Encoding {
+    /// The stored bytes.
+    #[default]
+    Cbor,
+    /// For interpreters, whose JSON parsers are compiled code.
+    Json,
+}
+
+impl Encoding {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The preceding version of a row type, and the function that converts it.
@@ -60,13 +79,6 @@ pub struct Field {
     /// The field's former names. Rows and components that use one of them refer to this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub renamed_from: Vec<String>,
-    /// The field's stable id, which the table never reuses. Assigned by the registration.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<u32>,
-    /// The names of the cases and record fields in the type. The position of a name is its stable
-    /// id. Assigned by the registration.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub members: Vec<String>,
     /// The checksums of the types that the field has had. Assigned by the registration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub widened_from: Vec<u32>,
@@ -97,7 +109,7 @@ pub enum IndexKind {
     Unique,
     /// The number of rows per group.
     Count,
-    /// The number of rows and the sum of this integer field per group.
+    /// The number of rows and the sum of this integer or decimal field per group.
     Sum(String),
 }
 
@@ -148,15 +160,7 @@ impl Schema {
 impl Field {
     /// Declares a field without a default.
     pub fn new(name: &str, ty: Type) -> Field {
-        Field {
-            name: name.into(),
-            ty,
-            default: None,
-            renamed_from: vec![],
-            id: None,
-            members: vec![],
-            widened_from: vec![],
-        }
+        Field { name: name.into(), ty, default: None, renamed_from: vec![], widened_from: vec![] }
     }
 
     /// Returns the current name, followed by the former ones.
@@ -167,6 +171,12 @@ impl Field {
     /// Returns the position of the registered field that this declaration refers to.
     pub fn position_in(&self, registered: &[Field]) -> Option<usize> {
         self.names().find_map(|name| find(registered, name))
+    }
+
+    /// Like [`Self::position_in`], but first tries `at`, where a field usually is.
+    pub(crate) fn position_near(&self, registered: &[Field], at: usize) -> Option<usize> {
+        let is_there = registered.get(at).is_some_and(|it| it.name == self.name);
+        is_there.then_some(at).or_else(|| self.position_in(registered))
     }
 
     /// Returns the value in a row that was written without this field, or `None` if the field is
@@ -211,14 +221,20 @@ impl Index {
         for name in &self.fields {
             let ty = &field(fields, name)?.ty;
             require!(ty.required().is_scalar(), "{name} has type {ty}, which cannot be indexed");
+            check_scale(name, ty)?;
         }
         for name in &self.descending {
             let is_number = field(fields, name)?.ty.required().is_number();
-            require!(is_number && self.fields.contains(name), "only numbers can be descending");
+            require!(
+                is_number && self.fields.contains(name),
+                "only numbers and timestamps can be descending"
+            );
         }
         if let Some(name) = self.summed() {
-            let is_integer = field(fields, name)?.ty.required().integers().is_some();
-            require!(is_integer, "{name} is not an integer, so its sum would not be exact");
+            let ty = field(fields, name)?.ty.required();
+            check_scale(name, ty)?;
+            let is_exact = ty.integers().is_some() || ty.scale().is_some();
+            require!(is_exact, "{name} is not an integer or a decimal, so it has no exact sum");
         }
         Ok(())
     }
@@ -287,12 +303,18 @@ pub(crate) fn check_key(fields: &[Field], key: &[String]) -> Result<(), TableErr
     check_names("key fields", key.iter(), KEY_FIELDS_MAX)?;
     require!(!key.is_empty(), "a tag field is required");
     let tag = &field(fields, &key[0])?.ty;
-    let is_tag = *tag == Type::String || tag.integers().is_some();
-    require!(is_tag, "the tag {} must be a string or an integer", key[0]);
+    let is_tag = matches!(tag, Type::String | Type::Uuid) || tag.integers().is_some();
+    require!(is_tag, "the tag {} must be a string, an integer or a UUID", key[0]);
     for name in key {
         let ty = &field(fields, name)?.ty;
         require!(ty.is_scalar(), "{name} has type {ty}, which cannot be in a primary key");
+        check_scale(name, ty)?;
     }
+    Ok(())
+}
+
+fn check_scale(name: &str, ty: &Type) -> Result<(), TableError> {
+    require!(*ty.required() != Type::Decimal(None), "declare a precision and scale for {name}");
     Ok(())
 }
 

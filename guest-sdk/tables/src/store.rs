@@ -39,6 +39,11 @@ pub trait CallStore: Store {
     /// accepted the function's declaration.
     fn descriptor(&mut self, key: &[u8]) -> Result<Arc<Descriptor>, Self::Error>;
 
+    /// Charges for values that are about to be decoded.
+    fn charge(&mut self, _values: usize) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
     /// Returns between 1 and `limit` keys of a range, if it has any.
     fn scan(
         &mut self,

@@ -12,6 +12,7 @@ pub const ZERO: u8 = 0x14;
 pub const DOUBLE: u8 = 0x21;
 pub const FALSE: u8 = 0x26;
 pub const TRUE: u8 = 0x27;
+pub const UUID: u8 = 0x30;
 /// Follows a zero byte inside a string; a zero byte without it ends the string. No element starts
 /// with this byte.
 pub const ESCAPE: u8 = 0xff;

@@ -13,6 +13,8 @@ use serde_json::Value as Json;
 
 use crate::error::TableError;
 use crate::error::TableErrorKind::Invalid;
+use crate::limits::{DECIMAL_DIGITS_MAX, IDENTIFIER_BYTES_MAX};
+use crate::scalar::{self, Decimal, Uuid};
 use crate::value::Value;
 
 /// The type of a field. The names are those of WIT. In a schema, a type is written as `"u64"` or
@@ -34,6 +36,12 @@ pub enum Type {
     F64,
     String,
     Bytes,
+    /// An exact number with a precision and a scale, as in SQL: `{"decimal": [12, 2]}`. Without
+    /// them, each value keeps its own scale, and the field cannot be indexed or summed.
+    Decimal(Option<(u8, u8)>),
+    /// Microseconds since 1970 in UTC.
+    Timestamp,
+    Uuid,
     Option(Box<Type>),
     List(Box<Type>),
     /// A map with string keys.
@@ -46,7 +54,7 @@ pub enum Type {
 }
 
 /// The largest integer that no other integer rounds to as a float.
-const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
+pub(crate) const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
 
 impl Type {
     /// Returns the values of an integer type.
@@ -86,6 +94,9 @@ impl Type {
                 own.keys().eq(other.keys())
                     && own.values().zip(other.values()).all(|(a, b)| a.covers(b))
             }
+            (Self::Decimal(Some(own)), Self::Decimal(Some(other))) => {
+                own.0 >= other.0 && own.1 == other.1
+            }
             (Self::Enum(own), Self::Enum(other)) => own.is_superset(other),
             (Self::Variant(own), Self::Enum(other)) => {
                 other.iter().all(|case| own.get(case) == Some(&None))
@@ -124,30 +135,25 @@ impl Type {
         }
     }
 
-    /// Appends the names of the cases and record fields in this type that `names` lacks.
-    pub(crate) fn add_members(&self, names: &mut Vec<String>) {
-        let (own, inner): (Vec<_>, Vec<_>) = match self {
-            Self::Option(it) | Self::List(it) | Self::Map(it) => (vec![], vec![&**it]),
-            Self::Tuple(types) => (vec![], types.iter().collect()),
-            Self::Record(fields) => fields.iter().unzip(),
-            Self::Enum(cases) => (cases.iter().collect(), vec![]),
-            Self::Variant(cases) => (cases.keys().collect(), cases.values().flatten().collect()),
-            _ => return,
-        };
-        for name in own {
-            if !names.contains(name) {
-                names.push(name.clone());
-            }
-        }
-        inner.iter().for_each(|ty| ty.add_members(names));
+    /// Returns true for the variant that stores a WIT `result`.
+    pub fn is_result(&self) -> bool {
+        matches!(self, Self::Variant(cases) if cases.keys().eq(["err", "ok"]))
     }
 
+    /// Returns the number of decimal places, if the type is a decimal that fixes it.
+    pub fn scale(&self) -> Option<u8> {
+        if let Self::Decimal(Some((_, scale))) = self { Some(*scale) } else { None }
+    }
+
+    /// Returns true if an index can sort the type in descending order.
     pub(crate) fn is_number(&self) -> bool {
-        self.integers().is_some() || matches!(self, Self::F32 | Self::F64)
+        self.integers().is_some()
+            || matches!(self, Self::F32 | Self::F64 | Self::Decimal(_) | Self::Timestamp)
     }
 
     pub(crate) fn is_scalar(&self) -> bool {
-        self.is_number() || matches!(self, Self::Bool | Self::String | Self::Bytes | Self::Enum(_))
+        self.is_number()
+            || matches!(self, Self::Bool | Self::String | Self::Bytes | Self::Uuid | Self::Enum(_))
     }
 
     pub(crate) fn validate(&self, depth: usize) -> Result<(), TableError> {
@@ -160,6 +166,16 @@ impl Type {
             }
             Self::Option(inner) | Self::List(inner) | Self::Map(inner) => validate(inner),
             Self::Tuple(types) => types.iter().try_for_each(validate),
+            Self::Decimal(Some((precision, scale)))
+                if !(1..=DECIMAL_DIGITS_MAX).contains(precision) || scale > precision =>
+            {
+                Err(Invalid.error(format!(
+                    "a decimal has 1 to {DECIMAL_DIGITS_MAX} digits, including its decimal places"
+                )))
+            }
+            Self::Record(fields) if fields.keys().any(|it| it.len() > IDENTIFIER_BYTES_MAX) => {
+                Err(Invalid.error(format!("a field's name has up to {IDENTIFIER_BYTES_MAX} bytes")))
+            }
             Self::Record(fields) => fields.values().try_for_each(validate),
             Self::Variant(cases) => cases.values().flatten().try_for_each(validate),
             _ => Ok(()),
@@ -188,9 +204,46 @@ impl Type {
             }
             (Self::Map(_) | Self::Record(_), Value::Map(entries)) => self.conform_map(entries)?,
             (Self::Variant(_), Value::Map(case)) if case.len() == 1 => self.conform_map(case)?,
+            (Self::Decimal(_) | Self::Timestamp | Self::Uuid, value) => {
+                *value = self.exact(value)?
+            }
             (_, value) => *value = self.number(value).ok_or_else(|| value.mismatch(self))?,
         }
         Ok(())
+    }
+
+    /// Converts a decimal, a timestamp or a UUID from its text or its stored form.
+    fn exact(&self, value: &Value) -> Result<Value, TableError> {
+        let converted = match (self, value) {
+            (Self::Decimal(_), Value::Decimal(_)) | (Self::Uuid, Value::Uuid(_)) => {
+                Some(value.clone())
+            }
+            (Self::Decimal(_), Value::Text(text)) => Some(scalar::parse_decimal(text)?.into()),
+            (Self::Decimal(_), Value::Integer(it)) => {
+                Decimal::try_from_i128_with_scale(*it, 0).ok().map(Value::from)
+            }
+            (Self::Decimal(_), Value::Float(_)) => {
+                return Err(
+                    value.mismatch("a decimal or its text in quotes, as a float is inexact")
+                );
+            }
+            (Self::Timestamp, Value::Timestamp(it)) => {
+                Some(scalar::to_micros(*it).map(|_| value.clone())?)
+            }
+            (Self::Timestamp, Value::Text(text)) => Some(scalar::parse_timestamp(text)?.into()),
+            (Self::Timestamp, Value::Integer(it)) => {
+                i64::try_from(*it).ok().and_then(scalar::from_micros).map(Value::from)
+            }
+            (Self::Uuid, Value::Text(text)) => Some(scalar::parse_uuid(text)?.into()),
+            (Self::Uuid, Value::Bytes(bytes)) => Uuid::from_slice(bytes).ok().map(Value::from),
+            _ => None,
+        };
+        match (self, converted.ok_or_else(|| value.mismatch(self))?) {
+            (Self::Decimal(Some((precision, scale))), Value::Decimal(number)) => {
+                scalar::rescale(number, *precision, *scale).map(Value::from)
+            }
+            (_, value) => Ok(value),
+        }
     }
 
     fn number(&self, value: &Value) -> Option<Value> {
@@ -233,7 +286,7 @@ impl Type {
     }
 
     /// Returns the type of a map entry, a record field or a case's payload.
-    fn member(&self, name: &str) -> Option<&Type> {
+    pub(crate) fn member(&self, name: &str) -> Option<&Type> {
         match self {
             Self::Map(ty) => Some(ty),
             Self::Record(fields) => fields.get(name),
@@ -260,7 +313,9 @@ impl Type {
         match self {
             Self::Option(_) if text.is_empty() => Ok(Value::Null),
             Self::Option(inner) => inner.parse_text(text),
-            Self::String | Self::Bytes | Self::Enum(_) => self.parse_json(&text.into()),
+            Self::String | Self::Bytes | Self::Enum(_) | Self::Decimal(_) | Self::Uuid => {
+                self.parse_json(&text.into())
+            }
             _ => self.parse_json(&serde_json::from_str(text).unwrap_or_else(|_| text.into())),
         }
     }
@@ -272,6 +327,10 @@ fn from_json(ty: Option<&Type>, json: &Json) -> Value {
     match json {
         Json::Null => Value::Null,
         Json::Bool(value) => Value::Bool(*value),
+        // JavaScript prints large floats without a fraction or an exponent.
+        Json::Number(it) if matches!(ty, Some(Type::F32 | Type::F64)) => it.as_f64().into(),
+        // The unit of a number would be a guess.
+        Json::Number(it) if ty == Some(&Type::Timestamp) => it.to_string().into(),
         Json::Number(it) => it.as_i128().map_or_else(|| it.as_f64().into(), Value::Integer),
         Json::String(text) => {
             let parsed = match ty {
@@ -283,7 +342,7 @@ fn from_json(ty: Option<&Type>, json: &Json) -> Value {
                         .filter(|it: &f64| it.is_finite() == has_digit)
                         .map(Value::Float)
                 }
-                Some(ty) if ty.is_number() => text.parse().ok().map(Value::Integer),
+                Some(ty) if ty.integers().is_some() => text.parse().ok().map(Value::Integer),
                 _ => None,
             };
             parsed.unwrap_or_else(|| Value::Text(text.clone()))
@@ -335,6 +394,8 @@ impl Display for Type {
                 };
                 write!(f, "variant {{ {} }}", list(cases.iter().map(case)))
             }
+            Self::Decimal(Some((precision, scale))) => write!(f, "decimal({precision}, {scale})"),
+            Self::Decimal(None) => f.write_str("decimal"),
             scalar => f.write_str(&format!("{scalar:?}").to_ascii_lowercase()),
         }
     }

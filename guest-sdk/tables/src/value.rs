@@ -9,9 +9,10 @@ use crate::cbor::token::{PREFIX, Token};
 use crate::error::TableError;
 use crate::error::TableErrorKind::Invalid;
 use crate::limits::{FIELDS_MAX, TYPE_DEPTH_MAX};
+use crate::scalar::{Decimal, Timestamp, Uuid, format_timestamp};
 
 /// The value of a field. It is displayed as JSON, with bytes as hexadecimal strings and non-finite
-/// floats as `"NaN"`, `"Infinity"` and `"-Infinity"`.
+/// floats as `"NaN"`, `"Infinity"` and `"-Infinity"`. Decimals, timestamps and UUIDs are strings.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Value {
     #[default]
@@ -19,6 +20,9 @@ pub enum Value {
     Bool(bool),
     Integer(i128),
     Float(f64),
+    Decimal(Decimal),
+    Timestamp(Timestamp),
+    Uuid(Uuid),
     /// A string, or the name of a case without a payload.
     Text(String),
     Bytes(Vec<u8>),
@@ -49,6 +53,11 @@ impl Value {
         Self::decode(bytes.strip_prefix(&PREFIX)?).ok()
     }
 
+    /// Takes one CBOR item off `input`.
+    pub(crate) fn take(input: &mut &[u8]) -> Result<Value, TableError> {
+        Self::read(input, TYPE_DEPTH_MAX).ok_or_else(|| Invalid.error("malformed value"))
+    }
+
     fn read(input: &mut &[u8], depth: usize) -> Option<Value> {
         Some(match Token::read(input).ok()? {
             Token::Null => Self::Null,
@@ -56,6 +65,7 @@ impl Value {
             Token::Unsigned(number) => Self::Integer(number.try_into().ok()?),
             Token::Negative(number) => Self::Integer(!i128::try_from(number).ok()?),
             Token::Float(number) => Self::Float(number),
+            Token::Decimal(number) => Self::Decimal(number),
             Token::Bytes(bytes) => Self::Bytes(bytes.into()),
             Token::Text(text) => Self::Text(text.into()),
             Token::Array(length) => {
@@ -83,6 +93,9 @@ impl Value {
             Self::Bool(value) => Token::Bool(*value).write(out),
             Self::Integer(number) => Token::integer(*number).write(out),
             Self::Float(number) => Token::Float(*number).write(out),
+            Self::Decimal(number) => Token::Decimal(*number).write(out),
+            Self::Timestamp(time) => Token::integer(time.timestamp_micros().into()).write(out),
+            Self::Uuid(id) => Token::Bytes(id.as_bytes()).write(out),
             Self::Text(text) => Token::Text(text).write(out),
             Self::Bytes(bytes) => Token::Bytes(bytes).write(out),
             Self::List(items) => {
@@ -149,9 +162,8 @@ impl Value {
     }
 }
 
-/// Returns the number of values that decoding `bytes` creates at most, without allocating.
-pub fn count_values(bytes: &[u8]) -> usize {
-    let mut input = bytes.strip_prefix(&PREFIX).unwrap_or(bytes);
+/// Returns the number of values that decoding `input` creates at most, without allocating.
+pub(crate) fn count_values(mut input: &[u8]) -> usize {
     let mut count = 0;
     while !input.is_empty() && Token::read(&mut input).is_ok() {
         count += 1;
@@ -170,6 +182,9 @@ impl Display for Value {
             Self::Float(number) if number.is_nan() => f.write_str("\"NaN\""),
             Self::Float(number) if *number > 0.0 => f.write_str("\"Infinity\""),
             Self::Float(_) => f.write_str("\"-Infinity\""),
+            Self::Decimal(number) => write!(f, "\"{number}\""),
+            Self::Timestamp(time) => write!(f, "\"{}\"", format_timestamp(*time)),
+            Self::Uuid(id) => write!(f, "\"{id}\""),
             Self::Text(text) => write!(f, "{}", serde_json::Value::from(&**text)),
             Self::Bytes(bytes) => {
                 f.write_str("\"")?;
@@ -208,6 +223,9 @@ conversions! {
     Bool: bool;
     Integer: u8, u16, u32, u64, i8, i16, i32, i64, i128;
     Float: f32, f64;
+    Decimal: Decimal;
+    Timestamp: Timestamp;
+    Uuid: Uuid;
     Text: &str, String;
 }
 

@@ -5,10 +5,11 @@
 
 use crate::descriptor::{IndexDescriptor, TableState};
 use crate::error::TableError;
-use crate::error::TableErrorKind::{Corrupt, Duplicate, Pending};
+use crate::error::TableErrorKind::{Corrupt, Duplicate, Invalid, Pending};
 use crate::layout::{MARKERS, entry_key, pointer, sibling};
 use crate::row::Row;
-use crate::schema::{Index, IndexKind};
+use crate::scalar::Decimal;
+use crate::schema::{Field, Index, IndexKind, field};
 use crate::store::Store;
 use crate::value::Value;
 
@@ -16,6 +17,7 @@ use crate::value::Value;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Total {
     pub count: i128,
+    /// For a decimal field, the sum of the mantissas.
     pub sum: i128,
 }
 
@@ -113,6 +115,11 @@ fn add_edits<'a, S: Store>(
     after: Option<&'a Row<'a>>,
 ) -> Result<(), TableError> {
     let index = &entry.index;
+    if let Some((before, after)) = before.zip(after)
+        && index.fields.iter().chain(index.summed()).all(|name| before.agrees_with(after, name))
+    {
+        return Ok(());
+    }
     let key = |row: Option<&Row<'_>>| row.map_or(Ok(None), |row| entry_key(row, entry));
     let (old, new) = (key(before)?, key(after)?);
     if index.is_aggregate() {
@@ -153,9 +160,23 @@ impl Total {
     /// Returns a row's contribution to its group.
     pub fn of(row: &Row<'_>, index: &Index) -> Total {
         match index.summed().map(|name| row.get(name)) {
-            Some(&Value::Integer(sum)) => Total { count: 1, sum },
+            Some(Value::Integer(sum)) => Total { count: 1, sum },
+            Some(Value::Decimal(number)) => Total { count: 1, sum: number.mantissa() },
             _ => Total { count: 1, sum: 0 },
         }
+    }
+
+    /// Returns the sum in the type of the summed field: an integer, a decimal, or null for a count.
+    ///
+    /// # Errors
+    /// `Invalid` if a decimal sum exceeds 96 bits, which takes 79 billion rows.
+    pub fn typed_sum(self, fields: &[Field], index: &Index) -> Result<Value, TableError> {
+        let Some(name) = index.summed() else { return Ok(Value::Null) };
+        let Some(scale) = field(fields, name)?.ty.required().scale() else {
+            return Ok(self.sum.into());
+        };
+        let sum = Decimal::try_from_i128_with_scale(self.sum, scale.into());
+        sum.map(Value::from).map_err(|_| Invalid.error("the sum is too large for a decimal"))
     }
 
     /// Decodes a cell. An absent cell is zero.
@@ -164,10 +185,9 @@ impl Total {
     /// `Corrupt` if the value is not a record of two integers.
     pub fn decode(cell: Option<&[u8]>) -> Result<Total, TableError> {
         let Some(cell) = cell else { return Ok(Total::default()) };
-        match Value::from_record(cell).and_then(|value| value.into_list().ok()).as_deref() {
-            Some(&[Value::Integer(count), Value::Integer(sum)]) => Ok(Total { count, sum }),
-            _ => Err(Corrupt.error("a count or sum is corrupt")),
-        }
+        let (count, sum) = crate::cbor::from_bytes(cell)
+            .map_err(|_| Corrupt.error("a count or sum is corrupt"))?;
+        Ok(Total { count, sum })
     }
 
     /// Returns the value of a cell, or `None` if it is zero.

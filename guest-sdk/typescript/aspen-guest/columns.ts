@@ -2,7 +2,7 @@
 //
 // Values have the same JavaScript types as WIT arguments. `t.u32.default(0)` declares a field with
 // a default, which must be a scalar, `[]` or `{}`.
-import { Column, RowCodec, type Shape, convert } from './rows.ts';
+import { Column, RowCodec, type Shape, convert, readBytes } from './rows.ts';
 import { isPlain, refuse } from './values.ts';
 
 type Values<Items extends Column[]> = { [At in keyof Items]: Items[At]['value'] };
@@ -15,40 +15,54 @@ type Case<Cases> = {
 export const bool = new Column<boolean>('bool');
 
 /** An unsigned 8-bit integer. */
-export const u8 = new Column<number>('u8', Number);
+export const u8 = new Column<number>('u8');
 
 /** An unsigned 16-bit integer. */
-export const u16 = new Column<number>('u16', Number);
+export const u16 = new Column<number>('u16');
 
 /** An unsigned 32-bit integer. */
-export const u32 = new Column<number>('u32', Number);
+export const u32 = new Column<number>('u32');
 
 /** An unsigned 64-bit integer. */
-export const u64 = new Column<bigint>('u64');
+export const u64 = new Column<bigint>('u64', BigInt);
 
 /** A signed 8-bit integer. */
-export const s8 = new Column<number>('s8', Number);
+export const s8 = new Column<number>('s8');
 
 /** A signed 16-bit integer. */
-export const s16 = new Column<number>('s16', Number);
+export const s16 = new Column<number>('s16');
 
 /** A signed 32-bit integer. */
-export const s32 = new Column<number>('s32', Number);
+export const s32 = new Column<number>('s32');
 
 /** A signed 64-bit integer. */
-export const s64 = new Column<bigint>('s64');
+export const s64 = new Column<bigint>('s64', BigInt);
 
 /** A 32-bit float. Values are rounded when they are written. */
-export const f32 = new Column<number>('f32');
+export const f32 = new Column<number>('f32', Number);
 
 /** A 64-bit float. */
-export const f64 = new Column<number>('f64');
+export const f64 = new Column<number>('f64', Number);
 
 /** A string. Keys and indexes sort it by its UTF-8 bytes. */
 export const string = new Column<string>('string');
 
 /** A byte string. */
-export const bytes = new Column<Uint8Array>('bytes');
+export const bytes = new Column<Uint8Array>('bytes', readBytes);
+
+/**
+ * An exact number as text, such as `'19.99'`. With a precision (at most 18) and a scale, as keys
+ * and sums require, excess digits are rejected. Without them, a value keeps its own scale.
+ */
+export function decimal(precision?: number, scale = 0): Column<string> {
+  return new Column({ decimal: precision === undefined ? null : [precision, scale] });
+}
+
+/** Microseconds since 1970 in UTC, as from `context.now()`. A `Date` would drop microseconds. */
+export const timestamp = new Column<bigint>('timestamp', BigInt);
+
+/** A UUID, which is read in lower case with hyphens. */
+export const uuid = new Column<string>('uuid');
 
 /** A value or `undefined`. A row may omit such a field. */
 export function option<Value>(some: Column<Value>): Column<Value | undefined> {
@@ -86,12 +100,12 @@ export function tuple<Items extends Column[]>(...items: Items): Column<Values<It
 
 /** An object with fixed fields: `t.record({ x: t.f64, y: t.f64 })`. */
 export function record<F extends Record<string, Column>>(fields: F): Column<Shape<F>> {
-  const codec = new RowCodec(fields);
+  const codec = new RowCodec(fields, true);
   const byName = (values: unknown[]) =>
-    Object.fromEntries(codec.names.map((name, at) => [name, values[at]]));
+    Object.fromEntries(codec.stored.map((name, at) => [name, values[at]]));
   return new Column(
     { record: byName(codec.columns.map(({ type }) => type)) },
-    (object) => codec.read(codec.names.map((name) => object[name])),
+    codec.read,
     (object) => byName(codec.write(object)),
   );
 }

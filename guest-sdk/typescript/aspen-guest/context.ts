@@ -15,6 +15,11 @@ export function timeMs(): number {
   return Number(host.timeMs());
 }
 
+/** Returns `timeMs` as a timestamp: microseconds since 1970 in UTC. */
+export function now(): bigint {
+  return host.timeMs() * 1000n;
+}
+
 /** Returns the 64-bit random seed that the leader generated for this log entry. */
 export function seed(): bigint {
   return host.seed();

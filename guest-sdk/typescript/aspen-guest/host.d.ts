@@ -51,7 +51,7 @@ declare module 'aspen:function/timers@0.1.0' {
 
 declare module 'aspen:function/tables@0.1.0' {
   export type Write = 'insert' | 'update' | 'upsert';
-  export type Operation = Write | 'get' | 'delete' | 'scan' | 'total' | 'next-id';
+  export type Operation = Write | 'get' | 'delete' | 'scan' | 'total' | 'next-id' | 'get-many';
   /** Throws an Error whose `payload` is the `table-error`. */
   export function execute(table: string, operation: Operation, input: Uint8Array): Uint8Array;
 }

@@ -59,32 +59,16 @@ export function encodeRow(values: unknown[], names: string[]): Uint8Array {
   return to.bytes.subarray(0, to.at);
 }
 
-/** Returns the value that `encodeItem` wrote. */
-export function decodeItem(bytes: Uint8Array): unknown {
-  return read(cursorOf(bytes), 1);
-}
-
-/** Returns the position of the first byte, from which items can be read one at a time. */
-export function cursorOf(bytes: Uint8Array): Cursor {
+/** Returns the position of the first byte. */
+function cursorOf(bytes: Uint8Array): Cursor {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   return { bytes, view, at: 0, end: bytes.length };
 }
 
-/** Reads the next item. */
-export function readItem(from: Cursor): unknown {
-  return read(from, 1);
-}
-
-/** Moves to the first element of the array that is the next item. Returns its length. */
-export function enterArray(from: Cursor): number {
-  const info = from.bytes[from.at++]! & 31;
-  return info < 24 ? info : Number(readArgument(from, info));
-}
-
-// A function call costs about 50,000 fuel in the interpreter, so the code below makes few of them.
+// A function call costs thousands of units of fuel in the interpreter, so this code makes few.
 
 /** A position in a buffer of `end` bytes. */
-export type Cursor = { bytes: Uint8Array; view: DataView; at: number; end: number };
+type Cursor = { bytes: Uint8Array; view: DataView; at: number; end: number };
 
 /** The longest head of an item: one byte and a 64-bit argument. */
 const HEAD_BYTES_MAX = 9;

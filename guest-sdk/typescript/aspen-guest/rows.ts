@@ -3,8 +3,8 @@
 // Guarantees that the declared type selects each JavaScript type. Out of scope: checking scalars,
 // which the host does for far less fuel. It also stores a whole `number` as an integer if the
 // schema says so.
-import { decodeItem, encodeItem, encodeRow } from './record.ts';
-import { refuse, within } from './values.ts';
+import { encodeRow } from './record.ts';
+import { fromUtf8, refuse, toUtf8, within } from './values.ts';
 
 /** A conversion. It is `undefined` if values need none, which saves a function call per field. */
 type Convert = ((value: any) => unknown) | undefined;
@@ -56,37 +56,74 @@ type Flat<T> = { [Name in keyof T]: T[Name] } & {};
 /** The conversions for the fields of a table or a record. */
 export class RowCodec {
   readonly names: string[];
+  /** The names in the schema, in snake case as in the other SDKs. */
+  readonly stored: string[];
   readonly columns: Column[];
+  /** Converts the values in a message. It is generated, because a loop would cost more fuel. */
+  readonly read: (values: unknown[]) => any;
+  readonly #fields: Fields;
   /** The default of each field, as the host receives it, or null. */
   readonly #defaults: unknown[];
 
-  constructor(fields: Fields) {
+  constructor(fields: Fields, isNested = false) {
     const all = Object.values(fields);
     this.names = Object.keys(fields);
     this.columns = all.map((field) => (field instanceof Column ? field : field.column));
     this.#defaults = all.map((field) =>
       field instanceof Column ? null : convert(field.column.write, field.value),
     );
+    this.#fields = fields;
+    this.stored = this.names.map(snakeCase);
+    // A nested record is stored in the order of the bytes of its names.
+    const keys = this.stored.map((name) => String.fromCharCode(...toUtf8(name)));
+    if (new Set(keys).size < keys.length)
+      throw new TypeError(`two of the fields ${this.names.join(', ')} are the same in snake case`);
+    const order = isNested ? [...keys].sort() : keys;
+    const properties = this.names.map((name, at) => {
+      const value = `values[${order.indexOf(keys[at]!)}]`;
+      const key = name === '__proto__' ? '["__proto__"]' : JSON.stringify(name);
+      return `${key}: ${this.columns[at]!.read ? `read${at}(${value})` : value}`;
+    });
+    const readers = all.map((_, at) => `read${at}`);
+    const build = new Function(...readers, `return (values) => ({ ${properties.join()} })`);
+    this.read = build(...this.columns.map(({ read }) => read));
   }
 
   /** Returns the fields as a schema lists them. */
   schema(renamed?: Map<string, unknown>): object[] {
     return this.names.map((name, at) => ({
-      name,
+      name: this.stored[at],
       type: this.columns[at]!.type,
       default: toJson(this.#defaults[at]),
-      renamed_from: renamed?.has(name) ? [renamed.get(name)] : undefined,
+      renamed_from: renamed?.has(name) ? [snakeCase(renamed.get(name))] : undefined,
     }));
   }
 
-  read(values: unknown[]): any {
-    const { names, columns } = this;
+  /** Like `read`, for the values of the fields at `positions`. */
+  readSome(values: unknown[], positions: number[]): any {
     const row: Record<string, unknown> = {};
-    for (let at = 0; at < names.length; at += 1) {
-      const { read } = columns[at]!;
-      row[names[at]!] = read ? read(values[at]) : values[at];
+    for (let index = 0; index < positions.length; index += 1) {
+      const at = positions[index]!;
+      const { read } = this.columns[at]!;
+      row[this.names[at]!] = read ? read(values[index]) : values[index];
     }
     return row;
+  }
+
+  /** Returns a migrated row as it will be read: with its defaults, and without other fields. */
+  complete(row: any, positions = [...this.names.keys()]): any {
+    const entries = positions.map((at) => {
+      const name = this.names[at]!;
+      const { type } = this.columns[at]!;
+      const isOption = typeof type === 'object' && 'option' in type;
+      const given = row[name] ?? undefined;
+      const preset: any = isOption && name in row ? undefined : this.#fields[name]!.value;
+      // Rows must not share a mutable default.
+      const copy = typeof preset === 'object' ? (preset.slice?.() ?? { ...preset }) : preset;
+      const isWide = /^(\{"option":)?"[su]64"/.test(JSON.stringify(type));
+      return [name, isWide && given !== undefined ? BigInt(given) : (given ?? copy)];
+    });
+    return Object.fromEntries(entries);
   }
 
   encode(row: unknown): Uint8Array {
@@ -126,10 +163,39 @@ export class RowCodec {
         if (!known.includes(key)) refuse(row, `it has the unknown field ${key} and no ${name}`);
       }
     }
-    const value = this.#defaults[at];
-    // Migrated rows must not share a mutable default.
-    return typeof value === 'object' && value !== null ? decodeItem(encodeItem(value)) : value;
+    return this.#defaults[at];
   }
+}
+
+/** The message from the host that is being converted. Byte strings refer to it. */
+let message: Uint8Array;
+
+/** Parses a message from the host, and passes its JSON to `read`, which may convert its rows. */
+export function receive<Result>(bytes: Uint8Array, read: (json: any) => Result): Result {
+  const outer = message;
+  message = bytes;
+  try {
+    return read(JSON.parse(fromUtf8(bytes.subarray(offsetAt(bytes, 0)))));
+  } finally {
+    message = outer;
+  }
+}
+
+/** Converts a byte string in the current message. */
+export function readBytes(span: [start: number, end: number]): Uint8Array {
+  return new Uint8Array(message.subarray(span[0], span[1]));
+}
+
+/** Returns an element of an array of little-endian 32-bit offsets. */
+export function offsetAt(bytes: Uint8Array, index: number): number {
+  const at = 4 * index;
+  return bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24);
+}
+
+/** Returns the stored name of a field: `unitPrice` is `unit_price`. */
+export function snakeCase(name: unknown): string {
+  const boundary = /(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])/g;
+  return String(name).replace(boundary, '_').toLowerCase();
 }
 
 /** Applies a conversion, if there is one. */

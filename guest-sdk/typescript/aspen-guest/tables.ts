@@ -6,8 +6,9 @@
 import * as host from 'aspen:function/tables@0.1.0';
 
 import { isInCall } from './entry.ts';
-import { type Cursor, cursorOf, decodeItem, encodeItem, enterArray, readItem } from './record.ts';
+import { encodeItem } from './record.ts';
 import { type Defaulted, type Fields, RowCodec, type Shape } from './rows.ts';
+import { offsetAt, readBytes, receive, snakeCase } from './rows.ts';
 import { Refusal, refuse, within } from './values.ts';
 
 /** Receives each schema. It exists only while build.mjs lists the tables. */
@@ -48,8 +49,10 @@ export function table<
   const schemas = Object.entries<Index<unknown>>(indexes).map(([index, options]) => {
     if (index in result) throw new TypeError(`index ${index} of ${name} has the name of a method`);
     const Selection: new (query: Query) => unknown = options.count || options.sum ? Groups : Select;
+    const summed = source.codec.columns[source.codec.names.indexOf(options.sum as string)];
+    const toSum = summed && (JSON.stringify(summed.type).includes('decimal') ? String : BigInt);
     result[index] = (...equal: unknown[]) =>
-      new Selection({ ...queryOf(source, index, equal), hasSum: !!options.sum });
+      new Selection({ ...queryOf(source, index, equal), toSum });
     return indexSchema(index, options);
   });
   declared.set(name, source);
@@ -58,7 +61,8 @@ export function table<
       name,
       version,
       fields: source.codec.schema(renamed),
-      key: [tag, ...key],
+      key: [tag, ...key].map(snakeCase),
+      encoding: 'json',
       indexes: schemas,
       previous: source.previous && { export: 'aspen-migrate', fields: source.previous.schema() },
     });
@@ -66,11 +70,11 @@ export function table<
   return result;
 }
 
-/** The schema of a table. Names are stored as they are written. */
+/** The schema of a table. Fields are stored under their names in snake case. */
 export interface Declaration<F extends Fields, Tag, Key, Indexes, Old extends Fields> {
   /** The type of each field, from `t`. */
   fields: F;
-  /** The first field of the primary key, which selects the shard: a string or an integer. */
+  /** The first field of the primary key, which selects the shard: a string, integer or UUID. */
   tag: Tag;
   /** The remaining fields of the primary key. */
   key?: Key;
@@ -94,7 +98,7 @@ export interface Index<Field> {
   unique?: readonly Field[];
   /** The fields by which rows are grouped and counted. `[]` counts the rows of each tag. */
   count?: readonly Field[];
-  /** The integer field to sum. */
+  /** The integer or decimal field to sum. */
   sum?: Field;
   /** The fields by which a sum is grouped. */
   by?: readonly Field[];
@@ -135,8 +139,21 @@ export class Table<Row, NewRow, Key extends unknown[]> {
 
   /** Returns the row with this primary key. Changing the object does not change the table. */
   get(...key: Key): Row | undefined {
-    const found = decodeItem(this.#source.execute('get', key)) as [boolean, unknown[]] | null;
-    return found ? this.#source.read(found[0], found[1]) : undefined;
+    const source = this.#source;
+    return source.execute('get', key, (found) => source.read(found));
+  }
+
+  /** Returns the row, or `undefined`, for each primary key. */
+  getMany(keys: readonly Readonly<Key>[]): (Row | undefined)[] {
+    return this.#source.getMany(keys);
+  }
+
+  /** Like `getMany`, but reads only these fields of each row. */
+  getFields<Name extends keyof Row>(
+    keys: readonly Readonly<Key>[],
+    ...fields: Name[]
+  ): (Pick<Row, Name> | undefined)[] {
+    return this.#source.getMany(keys, this.#source.positions(fields));
   }
 
   /** Adds a row. Throws `duplicate` if its primary key exists. */
@@ -157,12 +174,12 @@ export class Table<Row, NewRow, Key extends unknown[]> {
   /** Deletes the row with this primary key. Returns true if it existed. */
   delete(...key: Key): boolean {
     this.#source.writes += 1;
-    return decodeItem(this.#source.execute('delete', key)) as boolean;
+    return this.#source.execute('delete', key, Boolean);
   }
 
   /** Returns the next number of the tag's sequence: 1, 2, 3, ... */
   nextId(tag: Key[0]): bigint {
-    return decodeItem(this.#source.execute('next-id', [tag])) as bigint;
+    return this.#source.execute('next-id', [tag], BigInt);
   }
 
   /** Selects the rows whose primary key starts with these values, in the order of that key. */
@@ -199,6 +216,11 @@ export class Select<Row, Field = never> {
     return new Select(bounded(this.#query, bounds));
   }
 
+  /** Reads only these fields of each row, which costs less fuel. */
+  fields<Name extends keyof Row>(...fields: Name[]): Select<Pick<Row, Name>, Field> {
+    return new Select({ ...this.#query, positions: this.#query.source.positions(fields) });
+  }
+
   /** Reverses the order. */
   reverse(): Select<Row, Field> {
     return new Select({ ...this.#query, reverse: !this.#query.reverse });
@@ -233,7 +255,7 @@ export class Select<Row, Field = never> {
 }
 
 /** A selection of the groups of a count or sum. Reading it scans the groups, not the rows. */
-export class Groups<Field = never> {
+export class Groups<Field = never, Sum = bigint> {
   readonly #query: Query;
 
   constructor(query: Query) {
@@ -241,7 +263,7 @@ export class Groups<Field = never> {
   }
 
   /** Selects the groups in which the next field is within bounds. */
-  range(bounds: Bounds<Field>): Groups {
+  range(bounds: Bounds<Field>): Groups<never, Sum> {
     return new Groups(bounded(this.#query, bounds));
   }
 
@@ -251,28 +273,29 @@ export class Groups<Field = never> {
   }
 
   /** Returns the exact sum over the selected groups. Throws if the index is a count. */
-  sum(): bigint {
-    const { hasSum, index } = this.#query;
-    if (!hasSum) throw new TypeError(`${index} is a count; declare it with sum instead`);
-    return this.#total()[1];
+  sum(): Sum {
+    const { toSum, index } = this.#query;
+    if (!toSum) throw new TypeError(`${index} is a count; declare it with sum instead`);
+    return toSum(this.#total()[1]) as Sum;
   }
 
-  #total(): [bigint, bigint] {
+  #total(): unknown[] {
     const { source, index, equal, lower, upper } = this.#query;
-    return decodeItem(source.execute('total', [index, equal, lower, upper])) as [bigint, bigint];
+    return source.execute('total', [index, equal, lower, upper], (total) => total);
   }
 }
 
 /** @internal Converts `[table, [ROW...]]` of the previous version to `[ROW...]`. */
 export function aspenMigrate(input: Uint8Array): Uint8Array {
-  const [name, rows] = decodeItem(input) as [string, unknown[][]];
-  const source = declared.get(name);
-  if (!source?.previous) throw `table ${name} has no migration function`;
-  try {
-    return encodeItem(rows.map((values) => source.migrate(values)));
-  } catch (error) {
-    throw within(error, name);
-  }
+  return receive(input, ([name, rows]: [string, unknown[][]]) => {
+    const source = declared.get(name);
+    if (!source?.previous) throw `table ${name} has no migration function`;
+    try {
+      return encodeItem(rows.map((values) => source.migrate(values).values));
+    } catch (error) {
+      throw within(error, name);
+    }
+  });
 }
 
 /** A table with the methods for its indexes. */
@@ -287,8 +310,11 @@ type Typed<F extends Fields, Tag, Key extends Names, Indexes> = {
 type Selector<Row, Options, Values extends unknown[]> = <Equal extends Prefix<Values>>(
   ...equal: Equal
 ) => Options extends { count: unknown } | { sum: unknown }
-  ? Groups<Next<Values, Equal>>
+  ? Groups<Next<Values, Equal>, SumOf<Row[Options[keyof Options & 'sum'] & keyof Row]>>
   : Select<Row, Next<Values, Equal>>;
+
+/** The sum of a decimal is a decimal. */
+type SumOf<Value> = string extends Value ? string : bigint;
 
 type Names = readonly unknown[];
 
@@ -317,7 +343,9 @@ interface Query {
   lower: Bound;
   upper: Bound;
   reverse: boolean;
-  hasSum?: boolean;
+  toSum?: ((json: any) => unknown) | undefined;
+  /** The positions of the fields to read, unless all are wanted. */
+  positions?: number[];
   cursor?: Uint8Array | undefined;
 }
 
@@ -340,14 +368,46 @@ class Source {
     this.#known = Object.keys({ ...fields, ...previous });
   }
 
-  read(isOld: boolean, values: unknown[]): any {
-    return this.codec.read(isOld ? this.migrate(values) : values);
+  /** Converts a ROW or null of the current message. */
+  read(found: any, positions?: number[]): any {
+    if (found === null) return undefined;
+    if (found.length === undefined)
+      return this.codec.complete(this.migrate(found.previous).row, positions);
+    return positions ? this.codec.readSome(found, positions) : this.codec.read(found);
   }
 
-  migrate(values: unknown[]): unknown[] {
+  /** Converts a list of them in place. */
+  readAll(rows: any[], positions?: number[]): any[] {
+    const { read } = this.codec;
+    for (let at = 0, { length } = rows; at < length; at += 1) {
+      const found = rows[at];
+      rows[at] = !positions && found?.length ? read(found) : this.read(found, positions);
+    }
+    return rows;
+  }
+
+  positions(fields: PropertyKey[]): number[] {
+    return fields.map((field) => {
+      const at = this.codec.names.indexOf(field as string);
+      if (at < 0) throw new TypeError(`table ${this.#name} has no field ${String(field)}`);
+      return at;
+    });
+  }
+
+  getMany(keys: readonly unknown[], positions?: number[]): any[] {
+    let rows: any[] = [];
+    while (rows.length < keys.length) {
+      const batch = keys.slice(rows.length, rows.length + PAGE_MAX);
+      const input = [batch, positions?.map(BigInt) ?? null];
+      rows = rows.concat(this.execute('get-many', input, (all) => this.readAll(all, positions)));
+    }
+    return rows;
+  }
+
+  migrate(values: unknown[]): { row: unknown; values: unknown[] } {
     const row = this.#migrate!(this.previous!.read(values));
     try {
-      return this.codec.write(row, this.#known);
+      return { row, values: this.codec.write(row, this.#known) };
     } catch (error) {
       throw this.#invalid(error);
     }
@@ -358,9 +418,9 @@ class Source {
     this.#call(operation, row, this.codec);
   }
 
-  execute(operation: host.Operation, input: unknown[]): Uint8Array {
+  execute<Result>(operation: host.Operation, input: unknown[], read: (json: any) => Result) {
     // A copy in this realm: see store.ts.
-    return new Uint8Array(this.#call(operation, input));
+    return receive(new Uint8Array(this.#call(operation, input)), read);
   }
 
   #call(operation: host.Operation, input: unknown, codec?: RowCodec): Uint8Array {
@@ -385,23 +445,33 @@ class Source {
   }
 }
 
-/** A position in a selection. Rows are decoded one at a time, since that is most of their cost. */
+/** A position in a selection. */
 class Scan<Row> {
-  cursor: Uint8Array | undefined;
   /** False if no rows follow the current page. */
   more = true;
   readonly #query: Query;
-  #page: Cursor | undefined;
-  #left = 0;
+  /** The position before the current page. */
+  #start: Uint8Array | undefined;
+  #rows: Row[] = [];
+  #cursors: Uint8Array | undefined;
+  /** The number of rows of the page that have been read. */
+  #count = 0;
   #limit = PAGE_FIRST;
-  #writes = 0;
+  #writes: number;
   /** The number by which the host recognizes the pages of one iteration. */
   readonly #iterator: bigint | null;
 
   constructor(query: Query, iterator: bigint | null = null) {
     this.#iterator = iterator;
     this.#query = query;
-    this.cursor = query.cursor;
+    this.#start = query.cursor;
+    this.#writes = query.source.writes;
+  }
+
+  get cursor(): Uint8Array | undefined {
+    if (this.#count === 0) return this.#start;
+    const all = this.#cursors!;
+    return all.slice(offsetAt(all, this.#count - 1), offsetAt(all, this.#count));
   }
 
   next(): IteratorResult<Row, undefined> {
@@ -411,25 +481,23 @@ class Scan<Row> {
 
   /** Returns the next row. `limit` is the size of the next page, if one is needed. */
   read(limit?: number): Row | undefined {
-    const { source } = this.#query;
-    const isStale = this.#writes !== source.writes;
-    if (isStale) this.#limit = PAGE_FIRST;
-    if (isStale || (this.#left === 0 && this.more)) this.#fetch(limit ?? this.#limit);
-    if (this.#left === 0) return undefined;
-    this.#left -= 1;
-    const entry = readItem(this.#page!) as [Uint8Array, boolean, unknown[]];
-    this.cursor = entry[0];
-    return source.read(entry[1], entry[2]);
+    if (this.#writes !== this.#query.source.writes) this.#fetch(limit ?? 1);
+    else if (this.#count === this.#rows.length && this.more) this.#fetch(limit ?? this.#limit);
+    return this.#count < this.#rows.length ? this.#rows[this.#count++] : undefined;
   }
 
   #fetch(limit: number): void {
-    const { source, index, equal, lower, upper, reverse } = this.#query;
-    const cursor = this.cursor ?? null;
-    const input = [index, equal, lower, upper, reverse, BigInt(limit), cursor, this.#iterator];
-    this.#page = cursorOf(source.execute('scan', input));
-    enterArray(this.#page);
-    this.more = readItem(this.#page) as boolean;
-    this.#left = enterArray(this.#page);
+    const { source, index, equal, lower, upper, reverse, positions } = this.#query;
+    const { cursor } = this;
+    const input: unknown[] = [index, equal, lower, upper, reverse, BigInt(limit), cursor ?? null];
+    input.push(this.#iterator, positions?.map(BigInt) ?? null);
+    source.execute('scan', input, (page) => {
+      this.#rows = source.readAll(page[2], positions);
+      this.#cursors = readBytes(page[1]);
+      this.more = page[0];
+    });
+    this.#start = cursor;
+    this.#count = 0;
     this.#limit = Math.min(4 * limit, PAGE_MAX);
     this.#writes = source.writes;
   }
@@ -458,6 +526,7 @@ function indexSchema(name: string, options: Index<unknown>): object {
   if ([index, unique, count, sum].filter(Boolean).length !== 1)
     throw new TypeError(`index ${name} needs exactly one of index, unique, count and sum`);
   if (by && !sum) throw new TypeError(`index ${name}: only a sum has the option by`);
-  const kind = sum ? { sum } : index ? 'index' : unique ? 'unique' : 'count';
-  return { name, kind, fields: index ?? unique ?? count ?? by ?? [], descending, global };
+  const kind = sum ? { sum: snakeCase(sum) } : index ? 'index' : unique ? 'unique' : 'count';
+  const fields = (index ?? unique ?? count ?? by ?? []).map(snakeCase);
+  return { name, kind, fields, descending: descending?.map(snakeCase), global };
 }

@@ -272,6 +272,8 @@ function toWire(type: Type, value: any): unknown {
     bytes.writeDoubleBE(type === 'F32' ? Math.fround(value) : value);
     return toHex(bytes);
   }
+  if (type === 'Decimal' || type === 'Timestamp' || type === 'Uuid')
+    return `${Object.values(value)[0]}`;
   if (typeof type === 'string') return `${value}`;
   if ('List' in type) {
     return type.List === 'U8'
@@ -296,6 +298,8 @@ function toWire(type: Type, value: any): unknown {
 function fromWire(type: Type, value: any): unknown {
   if (type === 'Bool' || type === 'Char' || type === 'String') return value;
   if (type === 'F32' || type === 'F64') return Buffer.from(value, 'hex').readDoubleBE();
+  if (type === 'Decimal' || type === 'Uuid') return value;
+  if (type === 'Timestamp') return BigInt(value);
   if (typeof type === 'string')
     return type === 'U64' || type === 'S64' ? BigInt(value) : Number(value);
   if ('List' in type) {

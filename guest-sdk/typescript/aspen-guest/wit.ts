@@ -7,6 +7,7 @@
 //   u64, s64          bigint               list<u8>          Uint8Array
 //   other numbers     number               list, tuple       array
 //   char, string      string               record, flags     object with camelCase fields
+//   decimal, uuid     string               timestamp         bigint, in microseconds
 //   enum              its name in WIT      variant, result   { tag, val }
 //   option<T>         T or undefined; { tag: 'some' | 'none', val } if T itself may be undefined
 import { refuse, within } from './values.ts';
@@ -16,6 +17,9 @@ export type Type =
   | 'Bool'
   | 'Char'
   | 'String'
+  | 'Decimal'
+  | 'Timestamp'
+  | 'Uuid'
   | 'F32'
   | 'F64'
   | Integer
@@ -86,6 +90,9 @@ export function casesOf(type: Type): Case[] | undefined {
 export function checked(type: Type, isArgument = false): Convert {
   if (isArgument && type === 'S64') return (value) => BigInt.asIntN(64, value as bigint);
   if (isArgument && type === 'S32') return (value) => (value as number) | 0;
+  if (isArgument && type === 'Decimal') return (value: any) => value.decimalText;
+  if (isArgument && type === 'Uuid') return (value: any) => value.uuidText;
+  if (isArgument && type === 'Timestamp') return (it: any) => BigInt.asIntN(64, it.unixMicros);
   if (typeof type === 'string') return scalar(type);
   if ('List' in type) return list(type.List, isArgument);
   if ('Tuple' in type) {
@@ -213,6 +220,19 @@ function scalar(type: Extract<Type, string>): Convert {
         typeof value === 'string' && value.isWellFormed()
           ? value
           : refuse(value, 'expected a string');
+    case 'Decimal':
+      return (value) =>
+        typeof value === 'string' || typeof value === 'bigint'
+          ? { decimalText: `${value}` }
+          : refuse(value, "expected a decimal as a string, such as '19.99'");
+    case 'Timestamp':
+      return (value) =>
+        typeof value === 'bigint' && value === BigInt.asIntN(64, value)
+          ? { unixMicros: value }
+          : refuse(value, 'expected microseconds since 1970 as a bigint');
+    case 'Uuid':
+      return (value) =>
+        typeof value === 'string' ? { uuidText: value } : refuse(value, 'expected a string');
     case 'Char':
       return (value) =>
         typeof value === 'string' && value.isWellFormed() && [...value].length === 1

@@ -19,8 +19,8 @@ use crate::commands::import::Import;
 use crate::commands::values::timeout;
 use crate::commands::{
     audit, auth, backup, build, calls, changes, client_gen, cluster, components, dev, doctor,
-    export, from_node, import, keys, leases, logs, node, replay, replay_call, restore, sign,
-    status, table, test, timers, top, txn,
+    export, from_node, fuel_limit, import, keys, leases, logs, node, replay, replay_call, restore,
+    sign, status, table, test, timers, top, txn,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -180,6 +180,8 @@ pub enum FunctionCommand {
     Rollback(components::Rollback),
     /// Route a percentage of an alias's calls to a canary component, or show or stop the canary.
     Canary(components::Canary),
+    /// Show or change the fuel limit of an alias's calls.
+    Limit(fuel_limit::Limit),
     /// Remove an alias, its history, and any components that are no longer referenced.
     Remove(components::Remove),
     /// Sign a component for an alias that requires signatures; works offline.
@@ -391,6 +393,7 @@ impl Cli {
             Action::History(options) => self.read(components::history, options).await,
             Action::Alias(options) => self.write(components::alias, options).await,
             Action::Rollback(options) => self.write(components::rollback, options).await,
+            Action::Limit(options) => self.write(fuel_limit::limit, options).await,
             Action::Canary(options) => self.write(components::canary, options).await,
             Action::Remove(options) => self.write(components::remove, options).await,
             Action::Replay(options) => self.read(replay_call::run, options).await,

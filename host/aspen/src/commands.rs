@@ -10,6 +10,7 @@ pub mod checkup;
 mod compatibility;
 mod disk_use;
 mod dry_run;
+pub mod fuel_limit;
 mod full_disk;
 mod names;
 mod replace;

@@ -7,6 +7,7 @@
 //! - `failure`: command failures and exit codes
 //! - `panic_hook`: the exit after a panic
 //! - `print`: lines, sizes, times and records on standard output
+//! - `rows`: values that may be the rows of tables
 //! - `txn_words`, `txn_print`, `txn_text`: transactions as text
 //! - `commands`: the arguments and the handler of each subcommand
 //! - `cli`: the command line
@@ -20,6 +21,7 @@ extern crate tokio_real as tokio;
 pub mod failure;
 pub mod panic_hook;
 pub mod print;
+pub mod rows;
 pub mod txn_words;
 pub mod txn_print;
 pub mod txn_text;

@@ -1,12 +1,9 @@
-//! Printing: lines, bytes, sizes, times, and records and table rows as JSON.
+//! Printing: lines, bytes, sizes, times and JSON.
 
 use std::fmt::{self, Display};
 use std::io::Write;
 
-use aspen_client::tables::FieldValue;
-use aspen_client::{Key, LeaseId, Manifest, Record, Timestamp, Value};
-use aspen_core::key::escape;
-use aspen_tables::{layout, row};
+use aspen_client::{Manifest, Timestamp};
 use comfy_table::{CellAlignment, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
@@ -121,38 +118,6 @@ pub fn bytes_json(bytes: &[u8]) -> Json {
         Ok(text) => json!(text),
         Err(_) => json!({ "hex": data_encoding::HEXLOWER.encode(bytes) }),
     }
-}
-
-/// Returns the stored fields as JSON if the key and value are a row of a table.
-pub fn row_text(key: &Key, value: &Value) -> Option<String> {
-    layout::split(key.as_bytes()).filter(|(_, rest)| rest.starts_with(layout::ROWS.as_bytes()))?;
-    row::untyped(value.as_bytes()).map(|(_, fields)| FieldValue::Map(fields).to_string())
-}
-
-/// Formats a row of a table as JSON, and any other value with escapes.
-pub fn value_text(key: &Key, value: &Value) -> String {
-    row_text(key, value).unwrap_or_else(|| escape(value.as_bytes()))
-}
-
-/// Adds the exact bytes to a JSON object as `value`, and the fields of a table's row as `row`.
-pub fn with_value(mut object: Json, key: &Key, value: &Value) -> Json {
-    object["value"] = bytes_json(value.as_bytes());
-    if let Some(row) = row_text(key, value).and_then(|row| row.parse().ok()) {
-        object["row"] = row;
-    }
-    object
-}
-
-/// Returns a key and its record as JSON.
-pub fn record_json(key: &Key, record: &Record) -> Json {
-    let object = json!({
-        "key": bytes_json(key.as_bytes()),
-        "version": record.version.get(),
-        "create_revision": record.create_revision.get(),
-        "mod_revision": record.mod_revision.get(),
-        "lease": (record.lease != LeaseId::NONE).then(|| record.lease.to_string()),
-    });
-    with_value(object, key, &record.value)
 }
 
 #[cfg(test)]

@@ -8,7 +8,8 @@ use aspen_core::key::{Key, Value};
 use aspen_core::transaction::{ConflictError, Operation, OperationResult, Transact, WriteOp};
 use aspen_core::view::Record;
 
-use crate::print::{row_text, time};
+use crate::print::time;
+use crate::rows::Rows;
 use crate::txn_words::{quoted, word};
 
 /// Formats milliseconds as a single word, such as `1h30m`.
@@ -27,14 +28,17 @@ pub fn print_ms(ms: u64) -> String {
 
 /// Formats a transaction's results and revision, or its conflicts, one per line.
 pub fn print_outcome(transact: &Transact, outcome: &Outcome) -> Vec<String> {
+    let rows = &Rows::default();
     match outcome {
         Outcome::Committed { revision, succeeded, results, .. } => {
-            let done = print_results(transact, *succeeded, results);
+            let done = print_results(rows, transact, *succeeded, results);
             done.chain([print_committed(transact, *succeeded, revision.get())]).collect()
         }
         Outcome::Conflict { revision, conflicts } => {
             let first = format!("conflict at revision {}", revision.get());
-            std::iter::once(first).chain(conflicts.iter().map(print_conflict)).collect()
+            std::iter::once(first)
+                .chain(conflicts.iter().map(|it| print_conflict(rows, it)))
+                .collect()
         }
         Outcome::Refused(refusal) => vec![format!("refused: {refusal}")],
         other => vec![format!("{other:?}")],
@@ -59,6 +63,7 @@ pub fn operations_done(transact: &Transact, succeeded: bool) -> &[Operation] {
 
 /// Returns a line for each executed operation.
 pub fn print_results<'a>(
+    rows: &Rows,
     transact: &'a Transact,
     succeeded: bool,
     results: &'a [OperationResult],
@@ -68,7 +73,7 @@ pub fn print_results<'a>(
         let outcome = match result {
             OperationResult::Got(Some(record)) => {
                 return match done {
-                    Operation::Get(key) => format!("get {}", print_record(key, record)),
+                    Operation::Get(key) => format!("get {}", print_record(rows, key, record)),
                     _ => quoted(record.value.as_bytes()),
                 };
             }
@@ -103,13 +108,13 @@ pub fn statement(operation: &Operation) -> (&'static str, String) {
 }
 
 /// Formats a key with its record.
-pub fn print_record(key: &Key, record: &Record) -> String {
+pub fn print_record(rows: &Rows, key: &Key, record: &Record) -> String {
     let Record { value, version, create_revision, mod_revision, lease } = record;
     let lease = if *lease == LeaseId::NONE { String::new() } else { format!(" lease {lease}") };
     format!(
         "{} = {} version {} create {} mod {}{lease}",
         word(key.as_bytes()),
-        print_value(key, value),
+        print_value(rows, key, value),
         version.get(),
         create_revision.get(),
         mod_revision.get()
@@ -117,15 +122,17 @@ pub fn print_record(key: &Key, record: &Record) -> String {
 }
 
 /// Formats a conflicting read with the current value.
-pub fn print_conflict(conflict: &ConflictError) -> String {
+pub fn print_conflict(rows: &Rows, conflict: &ConflictError) -> String {
     match &conflict.record {
-        Some(record) => format!("{conflict}, value {}", print_value(&conflict.key, &record.value)),
+        Some(record) => {
+            format!("{conflict}, value {}", print_value(rows, &conflict.key, &record.value))
+        }
         None => conflict.to_string(),
     }
 }
 
-fn print_value(key: &Key, value: &Value) -> String {
-    row_text(key, value).unwrap_or_else(|| quoted(value.as_bytes()))
+fn print_value(rows: &Rows, key: &Key, value: &Value) -> String {
+    rows.row_text(key, value).unwrap_or_else(|| quoted(value.as_bytes()))
 }
 
 /// Formats a key as one word.

@@ -45,6 +45,8 @@ pub struct AliasContent {
     pub history: Vec<String>,
     /// The canary component and the percentage of calls it receives.
     pub canary: Option<(String, u8)>,
+    /// The fuel limit per call, unless it is the default.
+    pub fuel_limit: Option<u64>,
     /// The components that tenants deployed, each with its default key scope.
     pub deployers: BTreeMap<String, Tenant>,
 }
@@ -147,6 +149,7 @@ impl AliasContent {
             name: name.to_string(),
             history: alias.history.iter().map(|target| target.component.to_string()).collect(),
             canary: alias.canary.as_ref().map(|it| (it.target.component.to_string(), it.percent)),
+            fuel_limit: alias.fuel_limit.map(|limit| limit.get()),
             deployers: alias.targets().filter_map(deployer).collect(),
         }
     }
@@ -158,7 +161,13 @@ mod tests {
 
     fn alias(history: &[&str]) -> AliasContent {
         let history = history.iter().map(ToString::to_string).collect();
-        AliasContent { name: "bank".into(), history, canary: None, deployers: BTreeMap::new() }
+        AliasContent {
+            name: "bank".into(),
+            history,
+            canary: None,
+            fuel_limit: None,
+            deployers: BTreeMap::new(),
+        }
     }
 
     #[test]

@@ -163,7 +163,7 @@ async fn restore_names(
                     .upload(&spare, bytes)
                     .await
                     .context(writing(name))?;
-                set_canary(client, files, name).await?;
+                configure(client, files, name).await?;
                 client.functions().unchecked().remove_alias(&spare).await.context(writing(name))?;
             }
             _ => others.push(name),
@@ -173,7 +173,7 @@ async fn restore_names(
         upload_history(client, files, name).await?;
     }
     for name in &others {
-        set_canary(client, files, name).await?;
+        configure(client, files, name).await?;
     }
     Ok(())
 }
@@ -190,11 +190,14 @@ async fn upload_history(
     Ok(())
 }
 
-async fn set_canary(
-    client: &Client,
-    files: &Files,
-    name: &AliasContent,
-) -> Result<(), BackupError> {
+async fn configure(client: &Client, files: &Files, name: &AliasContent) -> Result<(), BackupError> {
+    if name.fuel_limit.is_some() {
+        client
+            .functions()
+            .set_fuel_limit(&name.name, name.fuel_limit)
+            .await
+            .context(writing(name))?;
+    }
     let Some((component, percent)) = &name.canary else { return Ok(()) };
     let reason = format!("invalid canary hash for alias {}", name.name);
     let canary =

@@ -13,7 +13,7 @@ use super::error::*;
 use super::files::Files;
 
 /// The backup format version that this binary reads and writes.
-pub const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 2;
 
 /// The name of the manifest.
 const COMPLETE: &str = "manifest.json";

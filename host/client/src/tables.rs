@@ -6,7 +6,7 @@
 //! ```no_run
 //! # async fn example(client: aspen_client::Client) -> Result<(), aspen_client::Error> {
 //! use aspen_client::{ReadAt, tables::Query};
-//! let query = Query::index("by_status", ["UA1545".into(), "Waiting".into()]);
+//! let query = Query::index("by_status", ["UA1545".into(), "waiting".into()]);
 //! for row in client.tables().scan("booking", &query, ReadAt::Latest).await?.rows {
 //!     println!("{}", row.fields);
 //! }
@@ -23,19 +23,19 @@ pub(crate) mod dependents;
 pub(crate) mod deploy;
 mod runner;
 mod check;
+mod tag_order;
 mod read;
 
 pub use aspen_core::state::{Allow, Job, JobFailure, JobPhase, JobSpec, JobTask};
-pub use aspen_tables::descriptor::{Descriptor, IndexDescriptor, TableState};
+pub use aspen_tables::descriptor::{Descriptor, FormerVersion, IndexDescriptor, TableState};
 pub use aspen_tables::evolve::Change as SchemaChange;
 pub use aspen_tables::layout::Selection;
-pub use aspen_tables::schema::{Field, Index, IndexKind, Previous, Schema};
+pub use aspen_tables::schema::{Encoding, Field, Index, IndexKind, Previous, Schema};
 pub use aspen_tables::types::Type;
 pub use aspen_tables::value::Value as FieldValue;
-pub use aspen_tables::write::Total;
 pub use aspen_tables::{TableError, TableErrorKind};
 
 pub use self::check::{CheckReport, Problem, ProblemKind};
 pub use self::import::{ImportMode, VERSION_FIELD, check_row_version};
-pub use self::read::{Query, Row, RowChange, RowPage, RowWatch};
+pub use self::read::{Query, Row, RowChange, RowPage, RowWatch, Total};
 pub use crate::handles::{SchemaEvent, SchemaObserver, Tables};

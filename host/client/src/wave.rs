@@ -6,7 +6,7 @@
 //! name the argument, the field and the expected type.
 //!
 //! There are two other deviations from WAVE: a `list<u8>` may be written as a quoted string, and an
-//! out-of-range float is an error instead of infinity.
+//! out-of-range float is an error instead of infinity. Decimals, timestamps and UUIDs are strings.
 
 mod read;
 mod print;
@@ -54,6 +54,7 @@ fn parse_wave(name: &str, ty: &Type, text: &str) -> Result<Val, WaveError> {
 pub fn text(val: &Val) -> String {
     match val {
         Val::String(text) => text.clone(),
+        Val::Decimal(_) | Val::Timestamp(_) | Val::Uuid(_) => print(val).trim_matches('"').into(),
         val => print(val),
     }
 }
@@ -63,6 +64,7 @@ mod differential;
 
 #[cfg(test)]
 mod tests {
+    use aspen_tables::scalar;
     use proptest::prelude::*;
     use proptest::sample::{select, subsequence};
 
@@ -110,6 +112,11 @@ mod tests {
         })
     }
 
+    fn exact_type() -> impl Strategy<Value = Type> {
+        let all = [Type::Decimal, Type::Timestamp, Type::Uuid];
+        select([all.to_vec(), vec![Type::Option(Type::Tuple(all.into()).into())]].concat())
+    }
+
     /// Generates values of a type. Only one NaN value is generated, because WAVE and functions do
     /// not distinguish between NaNs.
     pub fn any_val(ty: &Type) -> BoxedStrategy<Val> {
@@ -134,6 +141,13 @@ mod tests {
                 .prop_map(|float| Val::F64(if float.is_nan() { f64::NAN } else { float }.to_bits()))
                 .boxed(),
             Type::Char => any::<char>().prop_map(Val::Char).boxed(),
+            Type::Decimal => (any::<i64>(), 0..29_u32)
+                .prop_map(|(it, scale)| scalar::Decimal::new(it, scale).into())
+                .boxed(),
+            Type::Timestamp => scalar::TIMESTAMP_MICROS
+                .prop_map(|it| scalar::from_micros(it).unwrap().into())
+                .boxed(),
+            Type::Uuid => any::<u128>().prop_map(|it| scalar::Uuid::from_u128(it).into()).boxed(),
             Type::String => any::<String>().prop_map(Val::String).boxed(),
             ty if ty.is_bytes() => prop_oneof![
                 any::<Vec<u8>>().prop_map(|bytes| Val::Bytes(bytes.into())),
@@ -178,7 +192,8 @@ mod tests {
     proptest! {
         #[test]
         fn value_round_trips_through_text(
-            (ty, val) in any_type().prop_flat_map(|ty| (Just(ty.clone()), any_val(&ty)))
+            (ty, val) in prop_oneof![any_type(), exact_type()]
+                .prop_flat_map(|ty| (Just(ty.clone()), any_val(&ty)))
         ) {
             let printed = text(&val);
             let read = parse(&field("x", ty), &printed);

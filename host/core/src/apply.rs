@@ -185,6 +185,9 @@ fn run<S: State>(
         Command::Canary { name, canary, source } => {
             Ok(components::canary(state, deploy, name, canary.as_ref(), source.as_ref())?.into())
         }
+        Command::LimitFuel { name, limit } => {
+            Ok(components::limit_fuel(state, name, *limit)?.into())
+        }
         Command::SetTimer(new) => timers::set(state, functions, context, new),
         Command::CancelTimer(id) => timers::cancel(state, context, id),
         Command::RetryTimer(id) => timers::retry(state, context, id),

@@ -172,6 +172,8 @@ pub enum Bug {
     UnpausedSwitch,
     /// A job switches although some rows violate the new schema.
     UnvalidatedSwitch,
+    /// The scheduler does not reclaim the capacity of calls that have finished.
+    LeakedPermit,
     /// A cross-shard query reads at the time of the slowest shard.
     EarlySnapshot,
     /// A cross-shard query does not wait for prepared transactions.
@@ -213,7 +215,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 94] = [
+    pub const ALL: [Bug; 95] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -289,6 +291,7 @@ impl Bug {
         Bug::UndrainedSwitch,
         Bug::UnpausedSwitch,
         Bug::UnvalidatedSwitch,
+        Bug::LeakedPermit,
         Bug::EarlySnapshot,
         Bug::SnapshotIgnoresLocks,
         Bug::UnvalidatedSnapshot,

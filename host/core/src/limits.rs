@@ -119,6 +119,10 @@ pub const GUEST_MEMORY_BYTES_MAX: usize = 16 << 20;
 /// An interpreter uses a hundred times as much fuel as compiled code for the same work.
 pub const LARGE_CALL_FUEL_MAX: u64 = 500_000_000;
 
+/// The highest fuel limit that an administrator can give an alias. An infinite loop then blocks its
+/// shard for a few seconds.
+pub const ALIAS_FUEL_MAX: u64 = 5_000_000_000;
+
 /// Maximum linear memory per call for a large component. Interpreters use 9 to 13 MiB at startup.
 pub const LARGE_GUEST_MEMORY_BYTES_MAX: usize = 64 << 20;
 

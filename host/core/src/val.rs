@@ -8,7 +8,9 @@
 //! Format: a version byte (1), a LEB128 count, then each value as a tag byte and payload. Integers
 //! are LEB128 (zigzag if signed), floats are 4 or 8 little-endian IEEE bytes, and strings and byte
 //! lists have a LEB128 length prefix. Values do not carry their record type; see
-//! [`crate::function::Type`].
+//! [`crate::function::Type`]. A decimal is three integers: twice its scale, plus 1 if it is
+//! negative, and the high 32 and low 64 bits of its magnitude. A timestamp is signed microseconds
+//! since 1970, and a UUID is 16 bytes.
 
 mod value;
 mod into_val;

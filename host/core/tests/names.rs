@@ -159,7 +159,7 @@ fn canary_gets_its_share_of_tags_and_tags_stay_together() {
     };
     let alias = |percent| {
         let canary = Some(Canary { target: target("two"), percent });
-        Alias { history: vec![target("one")], canary }
+        Alias { history: vec![target("one")], canary, fuel_limit: None }
     };
     let goes = |percent, key: String| {
         alias(percent).of(&name("a"), &Key::new(key).unwrap()) == hash("two")

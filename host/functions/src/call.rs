@@ -64,7 +64,7 @@ pub(crate) fn run(
             (store, None)
         }
     };
-    let fuel = limits.fuel;
+    let fuel = input.fuel_limit.map_or(limits.fuel, Fuel::get);
     let memory_bytes = FREE_MEMORY_BYTES;
     let mut call = Call { store, kept, may_reuse, function, fuel, memory_bytes, is_started: false };
     match call.run(component, args, input.args.len()) {
@@ -246,7 +246,7 @@ impl Call<'_> {
         let is_returned = matches!(end, CallEnd::Returned(_));
         let fuel = match &end {
             // Only a host call raises these, so the counter is exact. They are routine, and the
-            // full limit would make admission control throttle the function.
+            // full limit would exhaust the caller's budget.
             CallEnd::Faulted(GuestFault::GlobalIndex | GuestFault::SchemaChanging) => {
                 self.fuel - left
             }

@@ -42,8 +42,8 @@ pub(crate) fn offered(interface: &str) -> Option<&'static [&'static str]> {
         ],
         TABLES => &[concat!(
             "execute: func(table: string, operation: ",
-            "enum { get, insert, update, upsert, delete, scan, total, next-id }, input: list<u8>)",
-            " -> result<list<u8>, ",
+            "enum { get, insert, update, upsert, delete, scan, total, next-id, get-many }",
+            ", input: list<u8>) -> result<list<u8>, ",
             "variant { invalid(string), duplicate(string), not-found(string) }>"
         )],
         CONTEXT => &[

@@ -58,6 +58,7 @@ impl Guest {
             caller: Caller::LOCAL,
             principal: None,
             profile: ProfileId::FIRST,
+            fuel_limit: None,
         };
         functions.call(&self.model, &input).unwrap()
     }

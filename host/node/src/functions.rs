@@ -1,9 +1,8 @@
-//! Functions: uploads, admission control, queries, cross-shard calls and timers.
+//! Functions: uploads, scheduling, queries, cross-shard calls and timers.
 //!
 //! [`FunctionRunner`] runs functions outside apply. Out of scope: single-shard calls, which are
 //! proposed like any other write (`writes.rs`), and the engine (`aspen-functions`).
 
-mod admission;
 mod compile_ahead;
 mod components;
 mod cross_shard_call;
@@ -13,9 +12,9 @@ mod query;
 mod read_ahead;
 mod replay_call;
 mod runner;
+mod scheduler;
 mod timers;
 
-pub use admission::{AdmissionControl, Executor, Pass};
 pub use compile_ahead::{check_staged, compile, compile_everywhere};
 pub use components::{
     aliases, call_log, call_logs, component_part, describe, history, statistics, switch_profile,
@@ -25,4 +24,5 @@ pub use dependencies::Dependencies;
 pub use query::{query, query_historical, query_tracked, respond};
 pub use replay_call::replay_call;
 pub use runner::FunctionRunner;
+pub use scheduler::{Estimate, Executor, Permit, Scheduler};
 pub use timers::{fire_timers, timers};

@@ -17,7 +17,7 @@
 //! - `cross_shard`: two-phase commit
 //! - `reads`: gets, scans, watches and views
 //! - `access`: RBAC, budgets and the audit log
-//! - `functions`: uploads, admission control, queries and timers
+//! - `functions`: uploads, scheduling, queries and timers
 //! - `live`: live queries
 //! - `jobs`: schema changes that run in the background
 //! - `monitoring`: status, metrics and request logs

@@ -98,48 +98,47 @@ pub const LEADER_RETRY: Duration = Duration::from_millis(50);
 /// response was lost or the node is down.
 pub const LEADER_ATTEMPT_WAIT: Duration = Duration::from_secs(2);
 
-/// A call is classified as heavy if it runs longer than this and also uses more fuel than
-/// [`HEAVY_FUEL`]. A typical call takes about 1% of this time.
-pub const HEAVY_TIME: Duration = Duration::from_millis(1);
+/// The estimated function time that a leader keeps in a shard's log, beyond what covers the commit
+/// latency. Short calls may add half as much again. Other requests wait behind this work.
+pub const LOG_WORK: Duration = Duration::from_millis(10);
 
-/// Fuel threshold for classifying a call as heavy. On an idle machine, consuming this much fuel
-/// takes less than [`HEAVY_TIME`].
-pub const HEAVY_FUEL: u64 = 1_000_000;
+/// The lowest estimate of a call's duration, which bounds the number of calls in a log.
+pub const CALL_COST_MIN: Duration = Duration::from_micros(10);
 
-/// When there is other work, each heavy call is followed by a pause of this many times its duration
-/// before the next heavy call starts. This limits heavy calls to one fifth of the time. If they
-/// were allowed one third, each node in a cluster of three two-core nodes would spend half a core
-/// on them.
-pub const HEAVY_PAUSE_FACTOR: u32 = 4;
+/// The longest that one unit of fuel is believed to take, in nanoseconds.
+pub const FUEL_NANOS_MAX: u64 = 8;
 
-/// Maximum pause after heavy calls. Without this cap, the pauses from many concurrent calls could
-/// add up until other clients' heavy calls timed out.
-pub const HEAVY_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The longest call that stays in its batch if the batch must queue. Longer calls are resent
+/// separately, which costs about a quarter of this time.
+pub const BATCHED_CALL_MAX: Duration = Duration::from_micros(200);
 
-/// How long a heavy call queues before the client is asked to retry. This is shorter than the
-/// client's attempt timeout.
-pub const HEAVY_WAIT: Duration = Duration::from_secs(4);
+/// How long a principal counts as active after its last response. A client on the same network
+/// sends its next request within this time.
+pub const ANTICIPATION: Duration = Duration::from_millis(2);
 
-/// How long there must be no other work before more heavy calls are allowed to run concurrently.
-pub const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// How far a principal may exceed its fair share before it is throttled for another principal. This
+/// is enough that a single request never causes throttling of short calls.
+pub const SHARE_BURST: Duration = Duration::from_millis(20);
 
-/// Concurrency multiplier for heavy calls when there is no other work. This keeps the apply loop
-/// busy while the next call is being replicated. When other work arrives, it incurs a one-time
-/// delay while the admitted calls finish.
-pub const IDLE_CONCURRENCY: usize = 4;
+/// How often the scheduler checks whether throttled calls may start.
+pub const SCHEDULER_TICK: Duration = Duration::from_micros(500);
 
-/// Maximum number of queued heavy calls per node.
-pub const WAITING_MAX: usize = 1024;
+/// How often the scheduler expires unused state and updates the commit latency.
+pub const SCHEDULER_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum number of queued heavy calls per caller on a node.
-pub const WAITING_OF_CALLER_MAX: usize = 256;
+/// How long a call queues before the client is asked to retry. This is shorter than the client's
+/// attempt timeout.
+pub const QUEUE_WAIT: Duration = Duration::from_secs(4);
+
+/// Maximum number of queued calls and batches of calls per node.
+pub const QUEUED_MAX: usize = 4096;
 
 /// Maximum number of principals in a node's usage metrics. Each principal needs its own time
 /// series.
 pub const CLIENTS_MEASURED_MAX: usize = 50;
 
-/// Number of recently called functions whose cost is cached, at about 300 bytes each.
-pub const FUNCTIONS_KNOWN_MAX: usize = 1024;
+/// Number of recently called functions whose cost is cached, at about 150 bytes each.
+pub const FUNCTIONS_KNOWN_MAX: usize = 4096;
 
 /// Maximum number of open views per shard for consistent scans. Each view pins the shard's buffered
 /// writes (at most 256 MiB, usually far less) and uses about 300 KiB for a database connection.

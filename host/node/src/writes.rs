@@ -5,10 +5,12 @@
 //! (`cross_shard`).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Entry, EntryBatch, Outcome, Upload};
-use aspen_core::ids::{Caller, RequestId, ShardId};
+use aspen_core::function::Call;
+use aspen_core::ids::{Caller, Owner, RequestId, ShardId};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, ENTRY_BYTES_MAX};
 use aspen_core::refusal::Refusal;
 use aspen_protocol::{ErrorReply, Request};
@@ -17,16 +19,33 @@ use tokio::time::Instant;
 
 use crate::access::{Sender, check_signature};
 use crate::cross_shard::{locked_by, wait_for};
-use crate::functions::{Executor, FunctionRunner, Pass, check_staged, compile_everywhere};
-use crate::limits::LOCKED_WAIT;
+use crate::functions::{
+    Estimate, Executor, FunctionRunner, Permit, Scheduler, check_staged, compile_everywhere,
+};
+use crate::limits::{BATCHED_CALL_MAX, LOCKED_WAIT, LOG_WORK};
 use crate::monitoring::{Waits, add_elapsed};
 use crate::peer::ComponentSource;
-use crate::replica::{Replica, ReplicaError};
+use crate::replica::Replica;
 use crate::replication::{LocalNode, local_leader};
+
+/// The scheduler's treatment of a batch.
+struct Schedule {
+    /// The estimate of each call, or `None` if it is deferred.
+    calls: Vec<Option<Estimate>>,
+    /// The permit for these calls, if they do not need to queue.
+    permit: Option<Permit>,
+}
+
+/// A batch's calls of one function.
+struct Run {
+    call: Call,
+    estimate: Estimate,
+    count: usize,
+}
 
 /// Proposes a client's commands together and returns the result of each command.
 ///
-/// A write that was sent on its own (`may_wait` is true) waits for admission and for locks. A write
+/// A write that was sent on its own (`may_wait` is true) waits for locks. A write
 /// that is part of a batch is deferred instead.
 pub async fn write(
     runner: &FunctionRunner,
@@ -42,13 +61,20 @@ pub async fn write(
     let mut rejections = Vec::with_capacity(writes.len());
     let caller = from.caller();
     let mut stamp = None;
-    let mut lone_call = None;
+    let executor = Executor::Log(shard);
+    let Schedule { calls, mut permit } =
+        Schedule::new(&runner.scheduler, from.owner(), executor, &writes);
+    let mut estimates = calls.iter();
+    let mut runs: Vec<Run> = vec![];
     for write in writes {
         let Request::Write { request, command, .. } = write else {
             return Err(ErrorReply::Malformed { reason: "expected only writes".into() });
         };
-        let rejection =
-            check(runner, from, &replica, request, &command, may_wait).await.transpose();
+        let scheduled = matches!(command, Command::Call(_)).then(|| *estimates.next()?);
+        let rejection = match scheduled {
+            Some(None) => Some(Err(ErrorReply::Deferred)),
+            _ => check(runner, from, &replica, request, &command).await.transpose(),
+        };
         if rejection.is_none() {
             let stamp = *stamp.get_or_insert_with(|| replica.now());
             // Only functions use the seed, and 0 has the shortest encoding.
@@ -58,8 +84,11 @@ pub async fn write(
             let layout = from.layout;
             let entry = Entry { stamp, seed, caller, tenant, request, command, claim, layout };
             entries.push(&entry);
-            if may_wait && let Command::Call(call) = entry.command {
-                lone_call = Some(call);
+            if let (Command::Call(call), Some(estimate)) = (entry.command, scheduled.flatten()) {
+                match runs.iter_mut().find(|run| is_same_function(&run.call, &call)) {
+                    Some(run) => run.count += 1,
+                    None => runs.push(Run { call, estimate, count: 1 }),
+                }
             }
         }
         rejections.push(rejection.map(|it| it.map(|refusal| encode(&Outcome::Refused(refusal)))));
@@ -70,20 +99,18 @@ pub async fn write(
         let reason = format!("entry is {} bytes; the limit is {ENTRY_BYTES_MAX}", entries.bytes());
         return Err(ErrorReply::Invalid { reason });
     }
+    let arrived = since;
+    let calls: Vec<_> = calls.into_iter().flatten().collect();
     let until = since + LOCKED_WAIT;
     let mut outcomes = vec![];
     while entries.count() > 0 {
-        let pass = match &lone_call {
-            Some(call) => {
-                runner.admission.admit(caller, from.owner(), Executor::apply(shard), call).await
-            }
-            None => Ok(None),
-        };
-        add_elapsed(&mut waits.queue_wait, &mut since);
-        let proposed = match pass? {
-            None => replica.propose_batched(&entries).await,
-            Some(pass) => propose_heavy(&replica, entries.clone(), pass).await,
-        };
+        if permit.is_none() && !runs.is_empty() {
+            let admitted = runner.scheduler.admit(from.owner(), executor, &calls).await;
+            add_elapsed(&mut waits.queue_wait, &mut since);
+            permit = Some(admitted?);
+        }
+        let proposed =
+            replica.propose_batched(&entries, permit.take().map(|it| Box::new(it) as _)).await;
         add_elapsed(&mut waits.log, &mut since);
         outcomes = proposed?;
         let lone = outcomes.first().filter(|_| may_wait);
@@ -92,6 +119,7 @@ pub async fn write(
         add_elapsed(&mut waits.locks, &mut since);
         freed?;
     }
+    record_queue_time(&replica, from.owner(), &runner.scheduler, &runs, since - arrived);
     let mut outcomes = outcomes.into_iter();
     let mut next = || match outcomes.next() {
         Some(outcome) if locked_by(&outcome).is_some() => Err(ErrorReply::Deferred),
@@ -107,7 +135,6 @@ async fn check(
     replica: &Replica,
     request: Option<RequestId>,
     command: &Command,
-    may_wait: bool,
 ) -> Result<Option<Refusal>, ErrorReply> {
     if !command.is_for_clients() || (request.is_none() && *command != Command::OpenSession) {
         let reason = "a write requires a request id from an open session".into();
@@ -126,11 +153,6 @@ async fn check(
         Command::Release { owner, .. } if !owner.is_admin() => {
             replica.views.release(*owner);
             Ok(None)
-        }
-        Command::Call(call)
-            if !may_wait && !runner.admission.admit_light(Executor::apply(replica.id), call) =>
-        {
-            Err(ErrorReply::Deferred)
         }
         _ => Ok(check_size(command).err()),
     }
@@ -174,19 +196,58 @@ async fn check_upload(
     }
 }
 
-/// Proposes a heavy call. For admission control, the call counts as running until its outcome is
-/// known, even if the client disconnects.
-async fn propose_heavy(
-    replica: &Arc<Replica>,
-    entries: EntryBatch,
-    pass: Pass,
-) -> Result<Vec<Bytes>, ReplicaError> {
-    let replica = replica.clone();
-    let proposed = aspen_store::spawn(async move {
-        let outcome = replica.propose_batched(&entries).await;
-        drop(pass);
-        outcome
-    });
-    // The task exits without a result only when the runtime shuts down.
-    proposed.await.unwrap_or(Err(ReplicaError::Unknown))
+/// Adds the time that calls spent on anything but their own execution to their metrics.
+fn record_queue_time(
+    replica: &Replica,
+    owner: Owner,
+    scheduler: &Scheduler,
+    runs: &[Run],
+    took: Duration,
+) {
+    for Run { call, estimate, count } in runs {
+        let estimate =
+            estimate.component.map_or_else(|| scheduler.estimate(owner, call), |_| *estimate);
+        let Some(component) = estimate.component else { continue };
+        let micros = took.saturating_sub(estimate.cost).as_micros() as u64;
+        replica
+            .reader
+            .record_calls(|log| log.record_queue_time(component, &call.function, micros, *count));
+    }
+}
+
+impl Schedule {
+    /// Decides which calls stay in a batch. The batch must not exceed the capacity of the log, and
+    /// if it has to queue, only short calls stay.
+    fn new(
+        scheduler: &Arc<Scheduler>,
+        owner: Owner,
+        executor: Executor,
+        writes: &[Request],
+    ) -> Self {
+        let mut previous: Option<(&Call, Estimate)> = None;
+        let mut work = Duration::ZERO;
+        let calls = writes.iter().filter_map(Request::call).map(|call| {
+            let same = previous.filter(|(it, _)| is_same_function(it, call));
+            let estimate = same.map_or_else(|| scheduler.estimate(owner, call), |it| it.1);
+            previous = Some((call, estimate));
+            (writes.len() == 1 || work + estimate.cost < LOG_WORK).then(|| {
+                work += estimate.cost;
+                estimate
+            })
+        });
+        let mut calls: Vec<_> = calls.collect();
+        let kept: Vec<_> = calls.iter().flatten().copied().collect();
+        let mut permit = None;
+        if writes.len() > 1 && !kept.is_empty() {
+            permit = scheduler.try_admit(owner, executor, &kept);
+            for call in &mut calls {
+                call.take_if(|it| permit.is_none() && it.cost > BATCHED_CALL_MAX);
+            }
+        }
+        Schedule { calls, permit }
+    }
+}
+
+fn is_same_function(one: &Call, other: &Call) -> bool {
+    one.function == other.function && one.component == other.component
 }

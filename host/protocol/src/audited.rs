@@ -74,6 +74,12 @@ fn of_command(command: &Command) -> Option<String> {
         Command::Canary { name, canary: Some((component, percent)), .. } => {
             format!("alias {name} sends {percent}% to sha256:{component}")
         }
+        Command::LimitFuel { name, limit: Some(limit) } => {
+            format!("alias {name} has a fuel limit of {}", limit.get())
+        }
+        Command::LimitFuel { name, limit: None } => {
+            format!("alias {name} has the default fuel limit")
+        }
         Command::Canary { name, canary: None, .. } => format!("alias {name} has no canary"),
         Command::RemoveName { name } => format!("alias {name} removed"),
         Command::SetTimer(new) => {

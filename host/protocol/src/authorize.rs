@@ -141,6 +141,7 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         }
         Command::Retain(_)
         | Command::AdvanceJob(_)
+        | Command::LimitFuel { .. }
         | Command::SetQuota { .. }
         | Command::Unpause
         | Command::Release { .. } => grant.require(Permission::Admin),

@@ -309,11 +309,13 @@ impl Nodes {
         let mut calls = vec![];
         let mut fuel: BTreeMap<Labels, u64> = BTreeMap::new();
         let mut times: BTreeMap<Labels, Histogram> = BTreeMap::new();
+        let mut waits = times.clone();
         for node in &self.0 {
             let mut ends: BTreeMap<Labels, u64> = BTreeMap::new();
             for function in &node.functions {
                 let labels = with(of(node), "component", component_name(node, function));
                 let labels = with(labels, "function", function.function.clone());
+                let labels = with(labels, "kind", function.kind());
                 let faulted = function.faulted.iter().map(|(_, count)| count).sum();
                 let counts = [
                     ("returned", function.returned),
@@ -325,11 +327,12 @@ impl Nodes {
                     *ends.entry(with(labels.clone(), "end", end)).or_default() += count;
                 }
                 *fuel.entry(labels.clone()).or_default() += function.fuel.sum();
+                waits.entry(labels.clone()).or_default().add(&function.queue_micros);
                 times.entry(labels).or_default().add(&function.micros);
             }
             calls.extend(ends);
         }
-        let help = "Function calls applied by this node; every replica applies each call.";
+        let help = "Function calls and queries run by this node; every replica applies each call.";
         counters(out, "function_calls", help, calls)?;
         counters(
             out,
@@ -337,6 +340,10 @@ impl Nodes {
             "Fuel consumed by calls, excluding those that faulted.",
             fuel,
         )?;
+        let help =
+            "Time that calls and queries waited for the scheduler, the commit and other calls.";
+        let waits = waits.iter().map(|(labels, micros)| (labels.clone(), micros));
+        histograms(out, "function_queue_seconds", help, waits)?;
         let help = "Function call execution time.";
         let times = times.iter().map(|(labels, micros)| (labels.clone(), micros));
         histograms(out, "function_duration_seconds", help, times)

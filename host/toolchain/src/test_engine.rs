@@ -15,7 +15,7 @@ use aspen_core::function::{
     CallEnd, CallInput, CallResult, FunctionSignature, Functions, GuestFault, Manifest, Type,
 };
 use aspen_core::ids::{
-    Caller, CallerPrincipal, LeaseId, Name, ProfileId, Revision, ShardId, Timestamp, Version,
+    Caller, CallerPrincipal, Fuel, LeaseId, Name, ProfileId, Revision, ShardId, Timestamp, Version,
 };
 use aspen_core::key::{Key, KeyRange, Value, escape};
 use aspen_core::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
@@ -44,6 +44,8 @@ pub struct TestEngine {
     functions: WasmFunctions,
     manifest: Manifest,
     calls: Mutex<Vec<TestCall>>,
+    /// The fuel per call, unless it is the default.
+    pub fuel_limit: Option<u64>,
 }
 
 /// One call, for the fuel report.
@@ -110,7 +112,7 @@ impl TestEngine {
         let functions = WasmFunctions::new(Options::cached())?;
         let manifest = functions.describe(component)?;
         functions.compile(&manifest.component, component, &|| false)?;
-        Ok(Self { functions, manifest, calls: Mutex::default() })
+        Ok(Self { functions, manifest, calls: Mutex::default(), fuel_limit: None })
     }
 
     /// Answers requests until the harness closes the connection. The thread needs a stack of
@@ -197,6 +199,7 @@ impl TestEngine {
             caller: Caller::new(caller),
             principal: principal.as_ref(),
             profile: ProfileId::new(PROFILE_VERSION),
+            fuel_limit: self.fuel_limit.map(Fuel::new),
         };
         let view = RuleCheck::new(&model);
         key.iter().for_each(|key| view.record_key(key.as_bytes()));

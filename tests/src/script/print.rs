@@ -57,7 +57,9 @@ pub fn print_response(transact: &Transact, outcome: &Outcome) -> Vec<String> {
     match outcome {
         Outcome::Committed { succeeded, results, .. } => {
             let branch = if *succeeded { "committed" } else { "committed its else" };
-            print_results(transact, *succeeded, results).chain([branch.to_string()]).collect()
+            print_results(&Default::default(), transact, *succeeded, results)
+                .chain([branch.to_string()])
+                .collect()
         }
         other => print_outcome(transact, other),
     }

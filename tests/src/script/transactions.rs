@@ -52,7 +52,7 @@ pub fn show(world: &World, prefix: &str) -> Vec<String> {
         lines.push(world.on(shard, &revision));
         let scanned = model.scan(&range, false, &mut |key, record| {
             let key = Key::new(key).expect("stored keys are within the limit");
-            lines.push(print_record(&key, &record));
+            lines.push(print_record(&Default::default(), &key, &record));
             true
         });
         scanned.expect("the model never fails");

@@ -78,8 +78,8 @@ aspen_client::column! {
 
 aspen_client::column! {
     enum SampleStatus {
-        Held = "Held",
-        Waiting = "Waiting",
+        Held = "held",
+        Waiting = "waiting",
     }
 }
 
@@ -92,8 +92,8 @@ aspen_client::column! {
 
 aspen_client::column! {
     variant SamplePayment {
-        Card(u64) = "Card",
-        Cash = "Cash",
+        Card(u64) = "card",
+        Cash = "cash",
     }
 }
 
@@ -152,7 +152,7 @@ impl ClassTable {
     }
 
     /// Selects a total by (self, unitPrice).
-    pub fn aspen(&self) -> typed::Select<typed::Groups, (i64, (u8, ()))> {
+    pub fn aspen(&self) -> typed::Select<typed::Groups<()>, (i64, (u8, ()))> {
         self.0.select(Some("aspen"))
     }
 }
@@ -198,7 +198,7 @@ impl MovingTable {
     }
 
     /// Selects a total by (id).
-    pub fn prices(&self) -> typed::Select<typed::Groups, (u8, ())> {
+    pub fn prices(&self) -> typed::Select<typed::Groups<i128>, (u8, ())> {
         self.0.select(Some("prices"))
     }
 }
@@ -212,10 +212,10 @@ aspen_client::column! {
         ratio: f64 = "ratio",
         flag: bool = "flag",
         note: Option<String> = "note",
-        blob: aspen_client::Bytes = "blob",
+        blob: Vec<u8> = "blob",
         status: SampleStatus = "status",
         labels: Vec<String> = "labels",
-        scores: std::collections::BTreeMap<String, i32> = "scores",
+        scores: Vec<(String, i32)> = "scores",
         pair: (u8, String) = "pair",
         place: SamplePlace = "place",
         payment: SamplePayment = "payment",
@@ -234,11 +234,11 @@ impl SampleTable {
             r#"{"name":"id","type":"u64"},{"name":"delta","type":"s64"},{"name":"small","#,
             r#""type":"u32","default":7},{"name":"ratio","type":"f64"},{"name":"flag","#,
             r#""type":"bool"},{"name":"note","type":{"option":"string"}},{"name":"blob","#,
-            r#""type":"bytes"},{"name":"status","type":{"enum":["Held","Waiting"]}},"#,
+            r#""type":"bytes"},{"name":"status","type":{"enum":["held","waiting"]}},"#,
             r#"{"name":"labels","type":{"list":"string"}},{"name":"scores","#,
             r#""type":{"map":"s32"}},{"name":"pair","type":{"tuple":["u8","string"]}},"#,
             r#"{"name":"place","type":{"record":{"x":"s16","y":"f32"}}},{"name":"payment","#,
-            r#""type":{"variant":{"Card":"u64","Cash":null}}}],"key":["group","id"],"#,
+            r#""type":{"variant":{"card":"u64","cash":null}}}],"key":["group","id"],"#,
             r#""indexes":[]}"#,
         );
         Self(typed::Table::new(client, schema))
@@ -278,7 +278,7 @@ impl SampleTable {
     }
 
     /// Selects a total by (group, flag).
-    pub fn deltas(&self) -> typed::Select<typed::Groups, (String, (bool, ()))> {
+    pub fn deltas(&self) -> typed::Select<typed::Groups<i128>, (String, (bool, ()))> {
         self.0.select(Some("deltas"))
     }
 }

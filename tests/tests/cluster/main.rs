@@ -6,7 +6,6 @@
 #![cfg(not(madsim))]
 
 mod access;
-mod admission_control;
 mod batches;
 mod changes;
 mod clients;
@@ -30,6 +29,7 @@ mod reuse;
 mod routing;
 mod space;
 mod scan;
+mod scheduling;
 mod timers;
 mod sharding;
 mod shutdown;

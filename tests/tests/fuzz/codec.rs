@@ -133,6 +133,7 @@ fn commands() -> Vec<Command> {
         Command::Tick,
         Command::Point { name: name(), component, source: None },
         Command::RemoveName { name: name() },
+        Command::LimitFuel { name: name(), limit: Some(Fuel::new(7)) },
         Command::Canary { name: name(), canary: Some((component, 5)), source: None },
         Command::Verify,
         Command::Resume { gap_ms: 300 },
@@ -351,6 +352,7 @@ fn responses_about_functions() -> Vec<Response> {
             }),
         }),
         Response::History(Alias {
+            fuel_limit: Some(Fuel::new(7)),
             history: vec![access::target()],
             canary: Some(Canary { target: access::target(), percent: 5 }),
         }),

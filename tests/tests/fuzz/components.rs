@@ -86,6 +86,7 @@ fn compare_calls(reusing: &WasmFunctions, fresh: &WasmFunctions, bytes: &Bytes) 
             caller: Caller::LOCAL,
             principal: None,
             profile: ProfileId::FIRST,
+            fuel_limit: None,
         };
         assert_eq!(reusing.call(&model, &input).unwrap(), fresh.call(&model, &input).unwrap());
     }

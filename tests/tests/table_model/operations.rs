@@ -5,6 +5,7 @@ use aspen_tables::guest::Operation;
 use aspen_tables::schema::{Index, IndexKind, Schema};
 use aspen_tables::value::Value;
 use aspen_tables::{TableError, TableErrorKind};
+use aspen_tests::tables::page;
 use rusqlite::types::Value as Sql;
 
 use crate::world::{World, to_sql};
@@ -74,9 +75,25 @@ impl World {
     pub fn get(&mut self) {
         let (schema, key) = (self.declaration(), [self.value("tag"), self.value("id")]);
         let found = self.execute(&schema, Operation::Get, &key).unwrap();
-        let found = (found != Value::Null).then(|| self.row(unpack(found)));
+        let found = (found != Value::Null).then(|| sql_row(found));
         let query = format!("SELECT {} FROM t WHERE tag = ? AND id = ?", columns(&schema));
         assert_eq!(found, self.query(&query, &key).pop());
+        self.get_many();
+    }
+
+    fn get_many(&mut self) {
+        let schema = self.declaration();
+        let keys = [(); 3].map(|()| vec![self.value("tag"), self.value("id")]);
+        let positions = [(); 2].map(|()| self.below(schema.fields.len()));
+        let input = [
+            Value::List(keys.clone().map(Value::List).into()),
+            Value::List(positions.map(|at| Value::from(at as u32)).into()),
+        ];
+        let found = self.execute(&schema, Operation::GetMany, &input).unwrap().into_list().unwrap();
+        let found = found.into_iter().map(|row| (row != Value::Null).then(|| sql_row(row)));
+        let columns = positions.map(|at| &*schema.fields[at].name).join(", ");
+        let query = format!("SELECT {columns} FROM t WHERE tag = ? AND id = ?");
+        assert_eq!(Vec::from_iter(found), keys.map(|key| self.query(&query, &key).pop()));
     }
 
     /// Reads a range of the primary key, an index, a count or a sum.
@@ -133,14 +150,14 @@ impl World {
         loop {
             let limit = self.pick(&[1, 1, 2, 3]);
             let input = [input, &[reverse.into(), limit.into(), after.clone(), 0.into()]].concat();
-            let [more, page] = unpack(self.execute(schema, Operation::Scan, &input).unwrap());
+            let (more, page) = page(self.execute(schema, Operation::Scan, &input).unwrap());
             let now = selected(self);
             let mut next = || original.find_map(|old| now.iter().find(|row| row[..2] == old[..2]));
-            for [cursor, is_old, row] in page.into_list().unwrap().into_iter().map(unpack) {
-                assert_eq!(Some(&self.row([is_old, row])), next(), "{input:?}");
+            for (cursor, row) in page {
+                assert_eq!(Some(&sql_row(row)), next(), "{input:?}");
                 after = cursor;
             }
-            if more == false.into() {
+            if !more {
                 self.scans = Default::default();
                 return assert_eq!(next(), None, "{input:?}");
             }
@@ -189,13 +206,12 @@ impl World {
         loop {
             let (limit, after) = (self.pick(&[1, 2, 3, u32::MAX]), cursors.last().cloned());
             let input = [input, &[reverse.into(), limit.into(), after.into()]].concat();
-            let [more, page] = unpack(self.execute(schema, Operation::Scan, &input)?);
-            let (more, page) = (more == true.into(), page.into_list()?);
+            let (more, page) = page(self.execute(schema, Operation::Scan, &input)?);
             assert!((usize::from(more)..=limit as usize).contains(&page.len()));
-            for [cursor, is_old, row] in page.into_iter().map(unpack) {
+            for (cursor, row) in page {
                 assert!(!cursors.contains(&cursor), "a scan repeats a row");
                 cursors.push(cursor);
-                rows.push(self.row([is_old, row]));
+                rows.push(sql_row(row));
             }
             if !more {
                 return Ok(rows);
@@ -203,17 +219,12 @@ impl World {
             self.reach("later page of an index", input[0] != Value::Null);
         }
     }
-
-    fn row(&mut self, [is_old, row]: [Value; 2]) -> Vec<Sql> {
-        assert_eq!(is_old, false.into());
-        to_sql(&row.into_list().unwrap())
-    }
 }
 
 fn columns(schema: &Schema) -> String {
     schema.fields.iter().map(|field| &*field.name).collect::<Vec<_>>().join(", ")
 }
 
-fn unpack<const N: usize>(list: Value) -> [Value; N] {
-    list.into_list().unwrap().try_into().unwrap()
+fn sql_row(row: Value) -> Vec<Sql> {
+    to_sql(&row.into_list().unwrap())
 }

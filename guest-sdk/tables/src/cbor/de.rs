@@ -19,14 +19,6 @@ pub fn from_bytes<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error
     if reader.input.is_empty() { Ok(value) } else { Err(Error::new("unexpected trailing bytes")) }
 }
 
-/// Takes one item, without the record prefix, off `input`.
-pub fn take<'de, T: Deserialize<'de>>(input: &mut &'de [u8]) -> Result<T, Error> {
-    let mut reader = Reader { input, depth: 0 };
-    let value = T::deserialize(&mut reader);
-    *input = reader.input;
-    value
-}
-
 struct Reader<'de> {
     input: &'de [u8],
     depth: usize,
@@ -125,6 +117,7 @@ fn mismatch(found: Token<'_>, expected: &dyn de::Expected) -> Error {
         Token::Text(_) => "text",
         Token::Array(_) => "array",
         Token::Map(_) => "map",
+        Token::Decimal(_) => "decimal fraction",
     };
     Error::invalid_type(Unexpected::Other(found), expected)
 }
@@ -155,6 +148,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
             Token::Text(text) => visitor.visit_borrowed_str(text),
             Token::Array(length) => self.array(length, visitor),
             Token::Map(length) => self.map(length, visitor),
+            token @ Token::Decimal(_) => Err(mismatch(token, &visitor)),
         }
     }
 

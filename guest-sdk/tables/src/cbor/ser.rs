@@ -16,35 +16,40 @@ const CAPACITY: usize = 128;
 
 /// Encodes a value as a record.
 pub fn to_bytes<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
-    write(value, false)
+    write(value, Purpose::Record)
 }
 
-/// Appends a value as one item, without the record prefix.
-pub fn append<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), Error> {
-    let mut writer = Writer { out: std::mem::take(out), depth: 0, is_json: false };
-    let written = value.serialize(&mut writer);
-    *out = writer.out;
-    written
+/// Encodes the arguments of a timer. Their types are known to the reader, so `Some(None)` can be
+/// written as a case.
+pub fn arguments<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
+    write(value, Purpose::Arguments)
 }
 
 /// Rejects values that serde_json would encode lossily: NaN, infinities and `Some(None)` become
 /// `null`, and a flattened map can repeat a field name.
 pub fn check_json<T: Serialize + ?Sized>(value: &T) -> Result<(), Error> {
-    write(value, true).map(drop)
+    write(value, Purpose::Json).map(drop)
 }
 
-fn write<T: Serialize + ?Sized>(value: &T, is_json: bool) -> Result<Vec<u8>, Error> {
-    let mut writer = Writer { out: Vec::with_capacity(CAPACITY), depth: 0, is_json };
+fn write<T: Serialize + ?Sized>(value: &T, purpose: Purpose) -> Result<Vec<u8>, Error> {
+    let mut writer = Writer { out: Vec::with_capacity(CAPACITY), depth: 0, purpose };
     writer.out.extend_from_slice(&PREFIX);
     value.serialize(&mut writer)?;
     Ok(writer.out)
 }
 
+#[derive(PartialEq)]
+enum Purpose {
+    Record,
+    Arguments,
+    /// Floats must be finite.
+    Json,
+}
+
 struct Writer {
     out: Vec<u8>,
     depth: usize,
-    /// Floats must be finite.
-    is_json: bool,
+    purpose: Purpose,
 }
 
 /// An open array or map. Its length is counted, because serde does not always know it in advance.
@@ -169,7 +174,7 @@ impl<'a> ser::Serializer for &'a mut Writer {
     }
 
     fn serialize_f64(self, number: f64) -> Result<(), Error> {
-        if self.is_json && !number.is_finite() {
+        if self.purpose == Purpose::Json && !number.is_finite() {
             return Err(Error::new("JSON has no NaN or infinity"));
         }
         self.token(Token::Float(number))
@@ -194,7 +199,14 @@ impl<'a> ser::Serializer for &'a mut Writer {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
         let start = self.out.len();
         value.serialize(&mut *self)?;
-        if self.out[start..] == [NULL] {
+        // The map `{"some": ...}`.
+        const SOME: &[u8] = b"\xa1\x64some";
+        let inner = &self.out[start..];
+        if self.purpose == Purpose::Arguments
+            && (inner == [NULL] || (inner.starts_with(SOME) && inner.ends_with(&[NULL])))
+        {
+            self.out.splice(start..start, SOME.iter().copied());
+        } else if inner == [NULL] {
             return Err(Error::new("Some(None) or Some(()) would be read as None; use an enum"));
         }
         Ok(())

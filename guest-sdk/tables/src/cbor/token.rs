@@ -1,9 +1,11 @@
 //! Encodes and decodes the tokens of a record: scalars, array headers and map headers.
 //!
 //! Guarantees that no input makes the reader allocate or read out of bounds. Out of scope:
-//! indefinite lengths, and tags other than bignums; the reader refuses them.
+//! indefinite lengths, and tags other than bignums and decimals; the reader refuses them.
 
 use std::fmt::{self, Display};
+
+use rust_decimal::Decimal;
 
 /// The "self-described CBOR" tag (RFC 8949, 3.4.6). These bytes are invalid UTF-8, so a record
 /// cannot be mistaken for text or JSON.
@@ -20,6 +22,8 @@ const ARRAY: u8 = 0x80;
 const MAP: u8 = 0xa0;
 const BIG_UNSIGNED: u8 = 0xc2;
 const BIG_NEGATIVE: u8 = 0xc3;
+/// A decimal fraction (RFC 8949, 3.4.4): the tag, then an array of exponent and mantissa.
+const DECIMAL: u8 = 0xc4;
 const FALSE: u8 = 0xf4;
 const TRUE: u8 = 0xf5;
 pub(super) const NULL: u8 = 0xf6;
@@ -28,7 +32,7 @@ const FLOAT_32: u8 = 0xfa;
 const FLOAT_64: u8 = 0xfb;
 
 /// The canonical NaN. The sign and payload of a computed NaN depend on the processor.
-const NAN_BITS: u64 = 0x7ff8 << 48;
+pub(crate) const NAN_BITS: u64 = 0x7ff8 << 48;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Token<'a> {
@@ -38,6 +42,8 @@ pub enum Token<'a> {
     /// The number `-1 - n`.
     Negative(u128),
     Float(f64),
+    /// Occurs only in rows. Other records hold a decimal as text.
+    Decimal(Decimal),
     Bytes(&'a [u8]),
     Text(&'a str),
     /// This many values follow.
@@ -68,6 +74,7 @@ impl<'a> Token<'a> {
                 out.push(FLOAT_64);
                 out.extend_from_slice(&bits.to_be_bytes());
             }
+            Self::Decimal(number) => write_decimal(out, number),
             Self::Bytes(bytes) => write_string(out, BYTES, bytes),
             Self::Text(text) => write_string(out, TEXT, text.as_bytes()),
             Self::Array(length) => write_head(out, ARRAY, length as u64),
@@ -75,7 +82,41 @@ impl<'a> Token<'a> {
         }
     }
 
+    /// Returns the number of bytes that [`Self::write`] appends.
+    #[inline]
+    pub fn size(self) -> usize {
+        let head = |number: u128| match number {
+            0..24 => 1,
+            24..=0xff => 2,
+            0x100..=0xffff => 3,
+            0x1_0000..=0xffff_ffff => 5,
+            0x1_0000_0000..=0xffff_ffff_ffff_ffff => 9,
+            _ => 18 - number.leading_zeros() as usize / 8,
+        };
+        let signed = |number: i128| head(if number < 0 { !number } else { number } as u128);
+        match self {
+            Self::Null | Self::Bool(_) => 1,
+            Self::Unsigned(number) | Self::Negative(number) => head(number),
+            Self::Float(_) => 9,
+            Self::Decimal(it) => 2 + signed(-i128::from(it.scale())) + signed(it.mantissa()),
+            Self::Bytes(bytes) => head(bytes.len() as u128) + bytes.len(),
+            Self::Text(text) => head(text.len() as u128) + text.len(),
+            Self::Array(length) | Self::Map(length) => head(length as u128),
+        }
+    }
+
+    /// Returns the value of an integer that fits in 128 bits.
+    #[inline]
+    pub fn to_integer(self) -> Option<i128> {
+        match self {
+            Self::Unsigned(number) => number.try_into().ok(),
+            Self::Negative(number) => i128::try_from(number).ok().map(|it| !it),
+            _ => None,
+        }
+    }
+
     /// Takes the first token off `input`.
+    #[inline]
     pub fn read(input: &mut &'a [u8]) -> Result<Self, Error> {
         let [first] = take(input)?;
         Ok(match first {
@@ -86,6 +127,7 @@ impl<'a> Token<'a> {
             FLOAT_64 => Self::Float(f64::from_be_bytes(take(input)?)),
             BIG_UNSIGNED => Self::Unsigned(read_bignum(input)?),
             BIG_NEGATIVE => Self::Negative(read_bignum(input)?),
+            DECIMAL => Self::Decimal(read_decimal(input)?),
             _ => match first & 0xe0 {
                 UNSIGNED => Self::Unsigned(read_head(first, input)?.into()),
                 NEGATIVE => Self::Negative(read_head(first, input)?.into()),
@@ -174,12 +216,31 @@ fn write_integer(out: &mut Vec<u8>, major: u8, bignum: u8, number: u128) {
     }
 }
 
+fn write_decimal(out: &mut Vec<u8>, number: Decimal) {
+    out.extend_from_slice(&[DECIMAL, ARRAY | 2]);
+    Token::integer(-i128::from(number.scale())).write(out);
+    Token::integer(number.mantissa()).write(out);
+}
+
+fn read_decimal(input: &mut &[u8]) -> Result<Decimal, Error> {
+    let is_pair = take(input)? == [ARRAY | 2];
+    let mut integer = || match input.first()? {
+        &DECIMAL => None,
+        _ => Token::read(input).ok()?.to_integer(),
+    };
+    let scale = integer().and_then(|exponent| exponent.checked_neg()?.try_into().ok());
+    let number = integer().zip(scale).filter(|_| is_pair);
+    let number = number.and_then(|(it, scale)| Decimal::try_from_i128_with_scale(it, scale).ok());
+    number.ok_or_else(|| Error::new("a decimal is malformed or out of range"))
+}
+
 fn take<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], Error> {
     let (bytes, rest) = input.split_first_chunk().ok_or_else(truncated)?;
     *input = rest;
     Ok(*bytes)
 }
 
+#[inline]
 fn read_head(first: u8, input: &mut &[u8]) -> Result<u64, Error> {
     Ok(match first & 0x1f {
         small @ 0..24 => small.into(),

@@ -15,6 +15,7 @@ use crate::commands::serving::stop_signal;
 use crate::commands::values::{at, duration, key};
 use crate::failure::Failure;
 use crate::print::{print_json, print_line, try_print};
+use crate::rows::Rows;
 
 const ARGUMENTS_HELP: &str = r#"Arguments and results:
   Strings are passed verbatim, without quotes or escapes.
@@ -114,18 +115,20 @@ pub async fn call(client: &Client, options: &Call) -> Result<(), Failure> {
 
 async fn dry_run(client: &Client, call: &Invocation, json: bool) -> Result<(), Failure> {
     let ran = call.dry_run(client).await?;
+    let rows = &mut Rows::default();
+    rows.prepare_writes(client, &ran.effects).await;
     if json {
         let (reply, error) = match &ran.reply {
             Ok(reply) => (reply_json(reply), Json::Null),
             Err(error) => (Json::Null, json!(error.to_string())),
         };
-        let mut did = effects_json(&ran.effects);
+        let mut did = effects_json(rows, &ran.effects);
         did["reply"] = reply;
         did["error"] = error;
         print_json(&did)?;
         return ran.reply.map(|_| ()).map_err(Failure::from);
     }
-    print_effects(&ran.effects)?;
+    print_effects(rows, &ran.effects)?;
     let reply = ran.reply?;
     print_line(&format!("fuel    {}", reply.fuel.get()))?;
     reply

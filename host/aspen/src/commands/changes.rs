@@ -13,10 +13,8 @@ use serde_json::{Value as Json, json};
 use crate::commands::serving::stop_signal;
 use crate::commands::values::{at, bytes, duration, key, millis, prefix};
 use crate::failure::Failure;
-use crate::print::{
-    bytes_json, exact_time, print_json, print_line, size, time, try_print, vals, value_text,
-    with_value,
-};
+use crate::print::{bytes_json, exact_time, print_json, print_line, size, time, try_print, vals};
+use crate::rows::Rows;
 use crate::txn_print::print_ms;
 
 const WATCH_HELP: &str = "\
@@ -139,13 +137,14 @@ pub async fn watch(
     if options.cuts {
         let cuts = client.watch_ordered(range, wanted).await?;
         return tokio_real::select! {
-            printed = watch_cuts(cuts, options) => printed,
+            printed = watch_cuts(client, cuts, options) => printed,
             _ = end() => Ok(()),
         };
     }
     let mut watch = client.watch(range, wanted).await?;
     let mut end = pin!(end());
     let mut left = options.commits.unwrap_or(u64::MAX);
+    let rows = &mut Rows::default();
     while left > 0 {
         let next = tokio_real::select! {
             next = watch.recv() => next,
@@ -156,12 +155,13 @@ pub async fn watch(
             _ = &mut end => break,
         };
         let Some(set) = unless_unavailable(next)? else { continue };
+        rows.prepare_changes(client, std::slice::from_ref(&set)).await;
         let text = if json {
-            let mut line = set_json(&set, before);
+            let mut line = set_json(rows, &set, before);
             line["next"] = json!(watch.token().to_string());
             format!("{line}\n")
         } else {
-            set_text(&set, keys_only)
+            set_text(rows, &set, keys_only)
         };
         if !try_print(text.as_bytes())? {
             return Ok(());
@@ -189,16 +189,23 @@ fn unless_unavailable<T>(received: Result<T, Error>) -> Result<Option<T>, Error>
 }
 
 /// Prints commits in time order with watermarks, until the output is closed.
-async fn watch_cuts(mut cuts: OrderedWatch, options: &Watch) -> Result<(), Failure> {
+async fn watch_cuts(
+    client: &Client,
+    mut cuts: OrderedWatch,
+    options: &Watch,
+) -> Result<(), Failure> {
+    let rows = &mut Rows::default();
+
     loop {
         let Some(ChangeBatch { time, sets }) = unless_unavailable(cuts.recv().await)? else {
             continue;
         };
+        rows.prepare_changes(client, &sets).await;
         let text = |set: &ChangeSet| {
             if options.json {
-                format!("{}\n", set_json(set, options.before))
+                format!("{}\n", set_json(rows, set, options.before))
             } else {
-                set_text(set, options.keys_only)
+                set_text(rows, set, options.keys_only)
             }
         };
         let mut text: String = sets.iter().map(text).collect();
@@ -217,11 +224,18 @@ async fn watch_cuts(mut cuts: OrderedWatch, options: &Watch) -> Result<(), Failu
 pub async fn versions(client: &Client, options: &Versions) -> Result<(), Failure> {
     let Versions { key, json } = options;
     let mut versions = client.versions(key.as_bytes())?;
+    let rows = &mut Rows::default();
     let mut has_printed = false;
     while let Some(sets) = versions.next_page().await? {
         has_printed = true;
-        let text =
-            |set| if *json { format!("{}\n", set_json(set, true)) } else { versions_text(set) };
+        rows.prepare_changes(client, &sets).await;
+        let text = |set| {
+            if *json {
+                format!("{}\n", set_json(rows, set, true))
+            } else {
+                versions_text(rows, set)
+            }
+        };
         if !try_print(sets.iter().map(text).collect::<String>().as_bytes())? {
             return Ok(());
         }
@@ -279,10 +293,10 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
     Ok(())
 }
 
-fn set_text(set: &ChangeSet, keys_only: bool) -> String {
+fn set_text(rows: &Rows, set: &ChangeSet, keys_only: bool) -> String {
     let begin = format!("{} {} {}", exact_time(set.time), set.shard, set.revision);
     let value = |key: &Key, image: Option<&Image>| match image.and_then(|it| it.value.as_ref()) {
-        Some(value) if !keys_only => format!("\t{}", value_text(key, value)),
+        Some(value) if !keys_only => format!("\t{}", rows.value_text(key, value)),
         _ => String::new(),
     };
     let line = |Change { key, before, after }: &Change| {
@@ -298,18 +312,18 @@ fn set_text(set: &ChangeSet, keys_only: bool) -> String {
     set.changes.iter().map(line).collect()
 }
 
-fn versions_text(set: &ChangeSet) -> String {
+fn versions_text(rows: &Rows, set: &ChangeSet) -> String {
     let begin = format!("{} {} {}", exact_time(set.time), set.shard, set.revision);
     let cause = cause_text(&set.cause);
-    let line = |change| format!("{begin} {}, by {cause}\n", version_text(change));
+    let line = |change| format!("{begin} {}, by {cause}\n", version_text(rows, change));
     set.changes.iter().map(line).collect()
 }
 
-fn version_text(change: &Change) -> String {
+fn version_text(rows: &Rows, change: &Change) -> String {
     match &change.after {
         None => "removed".into(),
         Some(Image { value: Some(value), version, .. }) => {
-            format!("version {}: {}", version.get(), value_text(&change.key, value))
+            format!("version {}: {}", version.get(), rows.value_text(&change.key, value))
         }
         Some(Image { version, lease, .. }) if *lease == LeaseId::NONE => {
             format!("version {}: value unchanged, TTL removed", version.get())
@@ -336,7 +350,7 @@ fn cause_text(cause: &Cause) -> String {
 }
 
 /// Formats a change set as JSON, including the previous records if requested.
-fn set_json(set: &ChangeSet, has_before: bool) -> Json {
+fn set_json(rows: &Rows, set: &ChangeSet, has_before: bool) -> Json {
     let ChangeSet { shard, revision, time, cause, changes } = set;
     let cause = match cause {
         Cause::Transaction { caller } => {
@@ -360,10 +374,10 @@ fn set_json(set: &ChangeSet, has_before: bool) -> Json {
         }
     };
     let change = |Change { key, before, after }: &Change| {
-        let after = after.as_ref().map(|image| image_json(key, image));
+        let after = after.as_ref().map(|image| image_json(rows, key, image));
         let mut change = json!({ "key": bytes_json(key.as_bytes()), "after": after });
         if has_before {
-            change["before"] = json!(before.as_ref().map(|image| image_json(key, image)));
+            change["before"] = json!(before.as_ref().map(|image| image_json(rows, key, image)));
         }
         change
     };
@@ -373,14 +387,14 @@ fn set_json(set: &ChangeSet, has_before: bool) -> Json {
     })
 }
 
-fn image_json(key: &Key, image: &Image) -> Json {
+fn image_json(rows: &Rows, key: &Key, image: &Image) -> Json {
     let object = json!({
         "value": null, "version": image.version.get(),
         "create_revision": image.create_revision.get(), "mod_revision": image.mod_revision.get(),
         "lease": (image.lease != LeaseId::NONE).then(|| image.lease.to_string()),
     });
     match &image.value {
-        Some(value) => with_value(object, key, value),
+        Some(value) => rows.with_value(object, key, value),
         None => object,
     }
 }

@@ -4,11 +4,12 @@ use aspen_client::{DryRun, Expiry, Timer, TimerChange, WriteOp};
 use serde_json::{Value as Json, json};
 
 use crate::failure::Failure;
-use crate::print::{bytes_json, print_line, time, vals, value_text, with_value};
+use crate::print::{bytes_json, print_line, time, vals};
+use crate::rows::Rows;
 use crate::txn_print::print_ms;
 
 /// Prints the reads, writes and log lines, one per line.
-pub fn print_effects(did: &DryRun) -> Result<(), Failure> {
+pub fn print_effects(rows: &Rows, did: &DryRun) -> Result<(), Failure> {
     let DryRun { reads, more_reads, log, .. } = did;
     for (key, version) in reads {
         match version.get() {
@@ -22,10 +23,14 @@ pub fn print_effects(did: &DryRun) -> Result<(), Failure> {
     for write in did.key_writes() {
         print_line(&match write {
             WriteOp::Set { key, value, expiry: Expiry::After(ttl_ms) } => {
-                format!("set     {key} to {} for {}", value_text(key, value), print_ms(*ttl_ms))
+                format!(
+                    "set     {key} to {} for {}",
+                    rows.value_text(key, value),
+                    print_ms(*ttl_ms)
+                )
             }
             WriteOp::Set { key, value, .. } => {
-                format!("set     {key} to {}", value_text(key, value))
+                format!("set     {key} to {}", rows.value_text(key, value))
             }
             WriteOp::Delete { key } => format!("delete  {key}"),
             WriteOp::Expire { key, .. } => format!("expire  {key}"),
@@ -36,12 +41,12 @@ pub fn print_effects(did: &DryRun) -> Result<(), Failure> {
 }
 
 /// Returns the reads, writes and log lines as JSON.
-pub fn effects_json(did: &DryRun) -> Json {
+pub fn effects_json(rows: &Rows, did: &DryRun) -> Json {
     let reads = did.reads.iter().map(
         |(key, version)| json!({ "key": bytes_json(key.as_bytes()), "version": version.get() }),
     );
     let reads: Vec<Json> = reads.collect();
-    let writes: Vec<Json> = did.key_writes().map(write_json).collect();
+    let writes: Vec<Json> = did.key_writes().map(|write| write_json(rows, write)).collect();
     let timers: Vec<Json> = did.timers().map(timer_json).collect();
     json!({
         "reads": reads, "more_reads": did.more_reads, "writes": writes, "timers": timers,
@@ -73,13 +78,13 @@ fn timer_json(change: TimerChange) -> Json {
     })
 }
 
-fn write_json(write: &WriteOp) -> Json {
+fn write_json(rows: &Rows, write: &WriteOp) -> Json {
     let key = bytes_json(write.key().as_bytes());
     match write {
         WriteOp::Set { value, expiry: Expiry::After(ttl_ms), .. } => {
-            with_value(json!({ "set": key, "ttl_ms": ttl_ms }), write.key(), value)
+            rows.with_value(json!({ "set": key, "ttl_ms": ttl_ms }), write.key(), value)
         }
-        WriteOp::Set { value, .. } => with_value(json!({ "set": key }), write.key(), value),
+        WriteOp::Set { value, .. } => rows.with_value(json!({ "set": key }), write.key(), value),
         WriteOp::Delete { .. } => json!({ "delete": key }),
         WriteOp::Expire { .. } => json!({ "expire": key }),
     }

@@ -19,9 +19,9 @@ use crate::commands::serving::interruptible;
 use crate::commands::values::{at, duration, key, prefix};
 use crate::failure::Failure;
 use crate::print::{
-    bytes_json, emit, print_bytes, print_json, print_line, progress_bar, record_json, row_text,
-    try_print, value_text,
+    bytes_json, emit, print_bytes, print_json, print_line, progress_bar, try_print,
 };
+use crate::rows::Rows;
 
 /// The option shared by commands that write keys directly.
 #[derive(Debug, Args)]
@@ -231,21 +231,29 @@ pub async fn get(cluster: &str, timeout: Option<Duration>, options: &Get) -> Res
         Ok((client.clone(), async move { client.get_at(key, at).await }.boxed()))
     };
     let (client, record) = Box::pin(with_ticket(cluster, open)).await?;
-    let done = within(timeout, true, async { print_value(record.await?, options) }).await;
+    let done = within(timeout, true, async {
+        let rows = &mut Rows::default();
+        let record = record.await?;
+        if let Some(record) = &record {
+            rows.prepare(&client, &options.key, &record.value).await;
+        }
+        print_value(rows, record, options)
+    })
+    .await;
     disconnect(&client).await;
     done
 }
 
-fn print_value(record: Option<Record>, options: &Get) -> Result<(), Failure> {
+fn print_value(rows: &Rows, record: Option<Record>, options: &Get) -> Result<(), Failure> {
     let Get { key, raw, at, json, .. } = options;
     let Some(record) = record else {
         let then = if at.is_some() { " at that point in time" } else { "" };
         return Err(Failure::not_found(format!("{key}: not found{then}")));
     };
     if *json {
-        return print_json(&record_json(key, &record));
+        return print_json(&rows.record_json(key, &record));
     }
-    if !raw && let Some(row) = row_text(key, &record.value) {
+    if !raw && let Some(row) = rows.row_text(key, &record.value) {
         return print_line(&row);
     }
     let is_raw = *raw || !std::io::stdout().is_terminal();
@@ -346,8 +354,12 @@ pub async fn scan_checked(
     };
     // Print the header with the first rows, so that an earlier error produces no output.
     let mut names = options.csv.then(|| table_line(&COLUMNS.map(String::from)));
+    let rows = &mut Rows::default();
     while let Some(items) = scan.next_page().await? {
-        let lines = items.iter().map(|item| check(item).and_then(|()| line(options, item)));
+        for Item { key, record } in &items {
+            rows.prepare(client, key, &record.value).await;
+        }
+        let lines = items.iter().map(|item| check(item).and_then(|()| line(rows, options, item)));
         let lines = lines.collect::<Result<Vec<_>, _>>()?.concat();
         if !try_print(&[names.take().unwrap_or_default(), lines].concat())? {
             scan.close().await;
@@ -367,18 +379,18 @@ pub async fn scan_checked(
     }
 }
 
-fn line(options: &Scan, Item { key, record }: &Item) -> Result<Vec<u8>, Failure> {
+fn line(rows: &Rows, options: &Scan, Item { key, record }: &Item) -> Result<Vec<u8>, Failure> {
     let line = match (options.json, options.keys_only) {
         _ if options.csv => return table_row(key, record),
-        (true, false) => record_json(key, record).to_string(),
+        (true, false) => rows.record_json(key, record).to_string(),
         (true, true) => {
             // An import would take an empty value literally.
-            let mut json = record_json(key, record);
+            let mut json = rows.record_json(key, record);
             json["value"].take();
             json.to_string()
         }
         (false, true) => key.to_string(),
-        (false, false) => format!("{key}\t{}", value_text(key, &record.value)),
+        (false, false) => format!("{key}\t{}", rows.value_text(key, &record.value)),
     };
     Ok((line + "\n").into_bytes())
 }

@@ -124,7 +124,8 @@ pub async fn statistics(client: &Client, options: &Stats) -> Result<(), Failure>
         return lines.try_for_each(|line| print_json(&line));
     }
     let mut table = Table::new(
-        "alias, sha256, function, >calls, >aborted, >faulted, >fuel p50, >p99, >us p50, >p99",
+        "alias, sha256, function, kind, >calls, >aborted, >faulted, >fuel p50, >p99, \
+         >run us p50, >p99, >queue us p50, >p99",
     );
     let faults: Vec<_> = wanted.flat_map(|one| add_row(&mut table, one, names_of(one))).collect();
     print_line(&table.to_string())?;
@@ -143,6 +144,7 @@ fn add_row(table: &mut Table, of: &FunctionStatistics, names: &[Name]) -> Vec<St
         &name,
         &hash,
         &of.function,
+        &of.kind(),
         &of.calls(),
         &of.aborted,
         &faulted,
@@ -150,6 +152,8 @@ fn add_row(table: &mut Table, of: &FunctionStatistics, names: &[Name]) -> Vec<St
         &fuel.quantile(990),
         &micros.quantile(500),
         &micros.quantile(990),
+        &of.queue_micros.quantile(500),
+        &of.queue_micros.quantile(990),
     ]);
     let mut faults = vec![];
     for (fault, count) in &of.faulted {
@@ -178,6 +182,7 @@ fn statistics_json(of: &FunctionStatistics, names: &[Name]) -> Json {
         "function": of.function, "calls": of.calls(), "returned": of.returned,
         "aborted": of.aborted, "faulted": faulted.collect::<Vec<_>>(),
         "fuel": histogram_json(&of.fuel), "micros": histogram_json(&of.micros),
+        "kind": of.kind(), "queue_micros": histogram_json(&of.queue_micros),
     })
 }
 

@@ -14,6 +14,7 @@ use crate::commands::dry_run::{effects_json, print_effects};
 use crate::commands::values::shard_number;
 use crate::failure::Failure;
 use crate::print::{print_json, print_line, time as print_time, vals};
+use crate::rows::Rows;
 
 /// `aspen debug replay`
 #[derive(Debug, Args)]
@@ -72,7 +73,7 @@ fn print_replayed(replayed: &ReplayReport, shard: ShardId, index: u64) -> Result
     }
     if let Some((component, did, fuel)) = call {
         print_line(&format!("ran     {component}"))?;
-        print_effects(did)?;
+        print_effects(&Rows::default(), did)?;
         print_line(&format!("fuel    {}", fuel.get()))?;
     }
     print_line(&match outcome {
@@ -109,7 +110,7 @@ fn replayed_json(replayed: &ReplayReport, shard: ShardId, index: u64) -> Json {
         _ => (None, None),
     };
     let ran = call.as_ref().map(|(component, did, fuel): &(ComponentHash, DryRun, Fuel)| {
-        let mut ran = effects_json(did);
+        let mut ran = effects_json(&Rows::default(), did);
         ran["component"] = json!(component.to_string());
         ran["fuel"] = json!(fuel.get());
         ran

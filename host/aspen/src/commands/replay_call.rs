@@ -15,6 +15,7 @@ use crate::commands::names;
 use crate::commands::values::past;
 use crate::failure::Failure;
 use crate::print::{print_json, print_line, progress_bar, vals};
+use crate::rows::Rows;
 
 const DRY_RUN_HELP: &str = "\
 Calls are read from the change log, which records calls that wrote data and have at most 256
@@ -92,12 +93,16 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     let found = ran.try_fold(Differences::default(), add).await?;
     bar.finish_and_clear();
     let Differences { calls, results, writes, fuel, fuel_was, fuel_now, first } = found;
+    let rows = &mut Rows::default();
+    for reply in first.iter().flat_map(|(_, was, now)| [was, now]) {
+        rows.prepare_writes(client, &reply.effects).await;
+    }
     if options.json {
         let first = first.map(|(set, was, now)| {
             let shard = set.shard.get();
             let revision = set.revision.get();
-            let was = reply_json(&was);
-            let now = reply_json(&now);
+            let was = reply_json(rows, &was);
+            let now = reply_json(rows, &now);
             json!({
                 "shard": shard, "revision": revision, "call": call_text(&set),
                 "was": was, "now": now,
@@ -132,7 +137,7 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     ))?;
     for (component, reply) in [("original", &was), ("replayed", &now)] {
         print_line(&format!("{component}:"))?;
-        print_effects(&reply.effects)?;
+        print_effects(rows, &reply.effects)?;
         print_line(&format!("result  {}", result(reply)))?;
     }
     Ok(())
@@ -193,8 +198,8 @@ fn result(reply: &DryRunReply) -> String {
     }
 }
 
-fn reply_json(reply: &DryRunReply) -> Json {
-    let mut did = effects_json(&reply.effects);
+fn reply_json(rows: &Rows, reply: &DryRunReply) -> Json {
+    let mut did = effects_json(rows, &reply.effects);
     did["result"] = json!(result(reply));
     did
 }

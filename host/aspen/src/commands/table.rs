@@ -164,7 +164,15 @@ async fn describe(client: &Client, Target { table, json }: &Target) -> Result<()
     let descriptor = read::descriptor(client, table, ReadAt::Latest).await?;
     let Descriptor { name, version, fields, key, indexes, .. } = descriptor.clone();
     let indexes = indexes.into_iter().map(|it| it.index).collect();
-    let mut text = schema_text(&Schema { name, version, fields, key, indexes, previous: None });
+    let mut text = schema_text(&Schema {
+        name,
+        version,
+        fields,
+        key,
+        indexes,
+        previous: None,
+        encoding: Default::default(),
+    });
     if let Some(changes) = unfinished(&descriptor) {
         text += &format!("\n{changes}; see `aspen table jobs`");
     }

@@ -30,6 +30,9 @@ pub struct Test {
     /// List the fuel (metered work) used by each call before the per-function summary.
     #[arg(long)]
     pub calls: bool,
+    /// The fuel per call, for an alias whose limit is changed with `aspen function limit`.
+    #[arg(long, value_parser = super::fuel_limit::fuel)]
+    pub fuel: Option<u64>,
     /// Cargo target directory for the component and the tests, as in `aspen build`.
     #[arg(long, env = "ASPEN_TARGET_DIR", hide_env_values = true, value_name = "DIR")]
     pub target_dir: Option<PathBuf>,
@@ -47,7 +50,7 @@ const RUNNERS: [(&str, &str, &[&str]); 3] = [
 
 /// Builds the project and runs its tests.
 pub async fn run(options: &Test) -> Result<(), Failure> {
-    let Test { dir, calls, target_dir, args } = options;
+    let Test { dir, calls, fuel, target_dir, args } = options;
     let mut runner = runner(dir)?;
     let component = build::component(&Build {
         dir: dir.clone(),
@@ -55,7 +58,9 @@ pub async fn run(options: &Test) -> Result<(), Failure> {
         ..Build::default()
     })?;
     let engine = TestEngine::new(&component.into());
-    let engine = Arc::new(engine.map_err(|error| failed("compile the component", &error))?);
+    let mut engine = engine.map_err(|error| failed("compile the component", &error))?;
+    engine.fuel_limit = *fuel;
+    let engine = Arc::new(engine);
     let stop = stop_signal();
     // The directory's permissions restrict the socket to the current user.
     let private = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir();

@@ -13,7 +13,8 @@ use serde_json::{Value as Json, json};
 use crate::commands::idempotency::Idempotency;
 use crate::commands::keys::Force;
 use crate::failure::Failure;
-use crate::print::{bytes_json, print_json, print_line, record_json};
+use crate::print::{bytes_json, print_json, print_line};
+use crate::rows::Rows;
 use crate::txn_print::{
     operations_done, print_committed, print_conflict, print_results, statement,
 };
@@ -70,10 +71,20 @@ const TEXT_BYTES_MAX: usize = 4 * TXN_BYTES_MAX + 256 * TXN_OPS_MAX;
 pub async fn run(client: &Client, options: &Txn) -> Result<(), Failure> {
     let transact = parse(&read(options)?).map_err(Failure::usage)?;
     let client = &options.idempotency.client(client)?;
+    let rows = &mut Rows::default();
     match options.force.client(client).commit(transact.clone()).await {
-        Ok(committed) => print_done(&transact, &committed, options.json),
+        Ok(committed) => {
+            for done in
+                operations_done(&transact, committed.succeeded).iter().zip(&committed.results)
+            {
+                if let (Operation::Get(key), OperationResult::Got(Some(record))) = done {
+                    rows.prepare(client, key, &record.value).await;
+                }
+            }
+            print_done(rows, &transact, &committed, options.json)
+        }
         Err(error) => match error.revision() {
-            Some(revision) => refuse(revision, error.conflicts(), options.json),
+            Some(revision) => refuse(rows, revision, error.conflicts(), options.json),
             None => Err(error.into()),
         },
     }
@@ -99,37 +110,49 @@ fn read(options: &Txn) -> Result<String, Failure> {
     Err(Failure::usage(message))
 }
 
-fn print_done(transact: &Transact, committed: &Commit, as_json: bool) -> Result<(), Failure> {
+fn print_done(
+    rows: &Rows,
+    transact: &Transact,
+    committed: &Commit,
+    as_json: bool,
+) -> Result<(), Failure> {
     let Commit { revision, time, succeeded, results } = committed;
     if !as_json {
-        print_results(transact, *succeeded, results).try_for_each(|line| print_line(&line))?;
+        print_results(rows, transact, *succeeded, results)
+            .try_for_each(|line| print_line(&line))?;
         return print_line(&print_committed(transact, *succeeded, revision.get()));
     }
     let done = operations_done(transact, *succeeded).iter().zip(results);
     let results: Vec<Json> =
-        done.map(|(operation, result)| result_json(operation, result)).collect();
+        done.map(|(operation, result)| result_json(rows, operation, result)).collect();
     print_json(&json!({
         "committed": true, "succeeded": succeeded, "revision": revision.get(),
         "time_ms": time.get(), "results": results,
     }))
 }
 
-fn refuse(revision: Revision, conflicts: &[ConflictError], as_json: bool) -> Result<(), Failure> {
+fn refuse(
+    rows: &Rows,
+    revision: Revision,
+    conflicts: &[ConflictError],
+    as_json: bool,
+) -> Result<(), Failure> {
     let first = format!("conflict at revision {}", revision.get());
     if !as_json {
-        let lines = conflicts.iter().map(|conflict| format!("\n{}", print_conflict(conflict)));
+        let lines =
+            conflicts.iter().map(|conflict| format!("\n{}", print_conflict(rows, conflict)));
         return Err(Failure::new(ErrorKind::Conflict, first + &lines.collect::<String>()));
     }
-    let conflicts: Vec<Json> = conflicts.iter().map(conflict_json).collect();
+    let conflicts: Vec<Json> = conflicts.iter().map(|it| conflict_json(rows, it)).collect();
     print_json(&json!({ "committed": false, "revision": revision.get(), "conflicts": conflicts }))?;
     Err(Failure::new(ErrorKind::Conflict, first))
 }
 
-fn result_json(operation: &Operation, result: &OperationResult) -> Json {
+fn result_json(rows: &Rows, operation: &Operation, result: &OperationResult) -> Json {
     let mut object = match result {
         OperationResult::Got(record) => {
             let found = record.as_ref().zip(operation.key());
-            json!({ "record": found.map(|(record, key)| record_json(key, record)) })
+            json!({ "record": found.map(|(record, key)| rows.record_json(key, record)) })
         }
         OperationResult::Written { version } | OperationResult::Deleted { version } => {
             json!({ "version": version.get() })
@@ -146,13 +169,13 @@ fn result_json(operation: &Operation, result: &OperationResult) -> Json {
     object
 }
 
-fn conflict_json(conflict: &ConflictError) -> Json {
+fn conflict_json(rows: &Rows, conflict: &ConflictError) -> Json {
     let ConflictError { key, expected, actual, record } = conflict;
     json!({
         "key": bytes_json(key.as_bytes()),
         "expected": expected.to_string(),
         "version": actual.version.get(),
         "mod_revision": actual.mod_revision.get(),
-        "record": record.as_ref().map(|record| record_json(key, record)),
+        "record": record.as_ref().map(|record| rows.record_json(key, record)),
     })
 }

@@ -6,6 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use aspen_client::tables::{FieldValue, Query, Row, Schema, Selection, Tables, Total, Type};
+use aspen_client::typed::{Column, Decimal, Timestamp, Uuid};
 use aspen_client::{Client, Error, ReadAt};
 
 use crate::arguments::{invalid, watch_from};
@@ -27,7 +28,7 @@ pub struct RowScan {
     at: ReadAt,
 }
 
-/// A row or a field, with the distinctions that its type makes.
+/// A row or a field, in the form that it has in a function's result.
 pub enum Datum {
     Null,
     Bool(bool),
@@ -35,13 +36,17 @@ pub enum Datum {
     Narrow(i64),
     Wide(i128),
     Float(f64),
+    Decimal(Decimal),
+    Timestamp(Timestamp),
+    Uuid(Uuid),
     Text(String),
     Bytes(Vec<u8>),
     List(Vec<Datum>),
     Tuple(Vec<Datum>),
-    /// A record or a map.
     Record(Vec<(String, Datum)>),
     Case(String, Option<Box<Datum>>),
+    /// A case of a `result`, and true if it is `ok`.
+    Result(bool, Box<Datum>),
 }
 
 impl Table {
@@ -127,8 +132,8 @@ impl Datum {
         Datum::Record(entries.into_iter().enumerate().map(field).collect())
     }
 
-    /// Converts a value. It has no type if the table no longer has the version of its row.
-    fn new(value: FieldValue, ty: Option<&Type>) -> Datum {
+    /// Converts a value. A sum has no type.
+    pub fn new(value: FieldValue, ty: Option<&Type>) -> Datum {
         match (value, ty.map(Type::required)) {
             (FieldValue::Null, _) => Self::Null,
             (FieldValue::Bool(value), _) => Self::Bool(value),
@@ -136,6 +141,12 @@ impl Datum {
             (FieldValue::Integer(number), _) => Self::Narrow(number as i64),
             (FieldValue::Float(number), _) => Self::Float(number),
             (FieldValue::Text(case), Some(Type::Variant(_))) => Self::Case(case, None),
+            (FieldValue::Decimal(number), _) => Self::Decimal(number),
+            (FieldValue::Timestamp(time), _) => Self::Timestamp(time),
+            (FieldValue::Uuid(id), _) => Self::Uuid(id),
+            (list, Some(Type::List(ty))) if **ty == Type::U8 => {
+                Self::Bytes(Column::from_field(list).unwrap_or_default())
+            }
             (FieldValue::Text(text), _) => Self::Text(text),
             (FieldValue::Bytes(bytes), _) => Self::Bytes(bytes),
             (FieldValue::List(items), Some(Type::Tuple(types))) => {
@@ -162,6 +173,12 @@ impl Datum {
         });
         let case = |(case, payload)| Self::Case(case, Some(Box::new(payload)));
         match ty {
+            Some(Type::Map(_)) => Self::List(
+                entries.map(|(key, it)| Self::Tuple(vec![Self::Text(key), it])).collect(),
+            ),
+            Some(ty) if ty.is_result() => entries
+                .next()
+                .map_or(Self::Null, |(case, it)| Self::Result(case == "ok", it.into())),
             Some(Type::Variant(_)) => entries.next().map_or(Self::Null, case),
             _ => Self::Record(entries.collect()),
         }

@@ -7,6 +7,7 @@ import { binary, checkNoMore, checkOptions, isObject, limitOf } from './argument
 import { readAtOf, startOf, typeError } from './arguments.js';
 import { run } from './native.js';
 import { Feed, paginate } from './streams.js';
+import { camels } from './values.js';
 
 /** @import { Abortable, Conditions, ReadAt, RowChange, Total, WatchOptions } from './types.js' */
 
@@ -98,7 +99,7 @@ export class Table extends Index {
     const [count, sum] = await run(signal, (abort) =>
       this.inner.total(selectionOf(conditions, name), readAtOf(at), abort),
     );
-    return { count, sum };
+    return { count, sum: sum ?? undefined };
   }
 
   /**
@@ -152,6 +153,7 @@ function selectionOf(conditions, index) {
 /** Checks the value of a key or index field. @param {unknown} value */
 function scalar(value) {
   if (value === undefined || value === null) return null;
+  if (value instanceof Date) return value.toISOString();
   if (typeof value === 'string' && !value.isWellFormed())
     throw new TypeError('string contains an unpaired surrogate');
   if (['string', 'number', 'bigint', 'boolean'].includes(typeof value)) return value;
@@ -163,5 +165,6 @@ function fromNative(datum) {
   if (Array.isArray(datum)) return datum.map(({ value }) => fromNative(value));
   if (!isObject(datum)) return datum ?? undefined;
   const entries = /** @type {[string, unknown][]} */ (datum.entries);
-  return Object.fromEntries(entries.map(([name, value]) => [name, fromNative(value)]));
+  const names = camels(entries.map(([name]) => name));
+  return Object.fromEntries(entries.map(([, value], at) => [names[at], fromNative(value)]));
 }

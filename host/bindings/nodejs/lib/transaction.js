@@ -17,6 +17,7 @@ import {
 } from './arguments.js';
 import { Closed } from './errors.js';
 import { run, toError, unlessAborted } from './native.js';
+import { dumpResult, loadResult } from './results.js';
 
 /** @import { Abortable, Data, Expected, Keys } from './types.js' */
 
@@ -223,13 +224,13 @@ export async function transact(attempts, work, signal, args) {
       transaction.end();
     }
     const hasFailed = 'error' in ended;
-    const json = args && !hasFailed ? JSON.stringify(ended.value ?? null) : undefined;
+    const json = args && !hasFailed ? dumpResult(ended.value) : undefined;
     const [isDone, first] = args
       ? await run(signal, (abort) => attempts.endOnce(inner, args, json, abort))
       : [await run(signal, (abort) => attempts.end(inner, hasFailed, abort))];
     // Retry if the reads were invalidated, which may also have caused an error.
     if (!isDone) continue;
-    if (typeof first === 'string') return JSON.parse(first);
+    if (typeof first === 'string') return loadResult(first);
     if (hasFailed) throw ended.error;
     return ended.value;
   }

@@ -148,9 +148,11 @@
  */
 
 /**
- * The number of rows in some groups, and the sum of a field over them (0 for a count).
+ * The number of rows in some groups, and the sum of a field over them.
  *
- * @typedef {{ count: number, sum: bigint }} Total
+ * The sum is a bigint, the text of a decimal, or `undefined` for a count.
+ *
+ * @typedef {{ count: number, sum: any }} Total
  */
 
 /**

@@ -29,6 +29,10 @@ const INTEGERS = {
   U64: [9, 64, false],
 };
 
+const MICROS_MIN = -62_135_596_800_000_000n;
+const MICROS_MAX = 253_402_300_799_999_999n;
+const UUID = /^([\da-f]{8})-?([\da-f]{4})-?([\da-f]{4})-?([\da-f]{4})-?([\da-f]{12})$/i;
+
 // Preserve a leading U+FEFF.
 const utf8 = new TextDecoder('utf-8', { ignoreBOM: true });
 
@@ -66,16 +70,17 @@ export function decodeResult(bytes, type) {
 }
 
 /**
- * Converts a WIT name to camel case: `unit-price` becomes `unitPrice`.
+ * Converts the name of a field or function to camel case: `unit-price` becomes `unitPrice`.
  *
  * @param {string} name
  */
 export function camel(name) {
-  return name.replace(/-(.)/g, (_, letter) => letter.toUpperCase());
+  if (name.startsWith('_')) return name;
+  return name.replace(/[-_]+(.?)/g, (_, letter) => letter.toUpperCase());
 }
 
 /** Converts names to camel case, unless two would collide. @param {string[]} names */
-function camels(names) {
+export function camels(names) {
   const all = names.map(camel);
   return new Set(all).size === all.length ? all : names;
 }
@@ -198,6 +203,21 @@ function writePlain(out, type, value) {
       out.byte(isSingle ? 10 : 11);
       return out.float(value, isSingle);
     }
+    case 'Decimal':
+      return writeDecimal(out, value);
+    case 'Timestamp': {
+      const micros = value instanceof Date ? BigInt(value.getTime()) * 1000n : value;
+      if (typeof micros !== 'bigint') return typeError(value, 'Date, or microseconds as a bigint');
+      if (micros < MICROS_MIN || micros > MICROS_MAX)
+        throw new RangeError('expected a timestamp in the years 1 to 9999');
+      out.byte(24);
+      return out.number(micros < 0n ? -2n * micros - 1n : 2n * micros);
+    }
+    case 'Uuid':
+      if (typeof value !== 'string') return typeError(value, 'string');
+      if (!UUID.test(value)) throw new RangeError(`${value} is not a UUID`);
+      out.byte(25);
+      return Buffer.from(value.replaceAll('-', ''), 'hex').forEach((byte) => out.byte(byte));
     case 'Char': {
       if (typeof value !== 'string') return typeError(value, 'string');
       const letter = value.codePointAt(0);
@@ -231,6 +251,22 @@ function writeInteger(out, type, value) {
   out.byte(tag);
   if (!isSigned) return out.number(number);
   out.number(number < 0n ? -2n * number - 1n : 2n * number);
+}
+
+/** @param {Writer} out @param {unknown} value */
+function writeDecimal(out, value) {
+  if (typeof value !== 'string' && typeof value !== 'bigint')
+    return typeError(value, "a string such as '19.99', or a bigint");
+  const [, sign, whole = '', fraction = '', exponent = '0'] =
+    /^([+-]?)(\d*)(?:\.(\d*))?(?:e([+-]?\d{1,2}))?$/i.exec(String(value)) ?? [];
+  const scale = fraction.length - Number(exponent);
+  const magnitude = BigInt(whole + fraction) * 10n ** BigInt(Math.max(-scale, 0));
+  if (whole + fraction === '' || scale > 28 || magnitude >> 96n)
+    throw new RangeError(`${value} is not a decimal of up to 28 digits`);
+  out.byte(23);
+  out.number(2 * Math.max(scale, 0) + Number(sign === '-' && magnitude > 0n));
+  out.number(magnitude >> 64n);
+  out.number(BigInt.asUintN(64, magnitude));
 }
 
 /** @param {Writer} out @param {unknown} value */
@@ -421,6 +457,7 @@ function read(from, type) {
     case 7:
       return Number(from.number());
     case 8:
+    case 24:
       return from.signed();
     case 9:
       return from.number();
@@ -469,6 +506,17 @@ function read(from, type) {
           set.includes(flag),
         ]),
       );
+    }
+    case 23: {
+      const head = Number(from.number());
+      const scale = head >> 1;
+      const digits = String((from.number() << 64n) | from.number()).padStart(scale + 1, '0');
+      const text = scale ? `${digits.slice(0, -scale)}.${digits.slice(-scale)}` : digits;
+      return head & 1 ? `-${text}` : text;
+    }
+    case 25: {
+      const hex = Buffer.from(Array.from({ length: 16 }, () => from.byte())).toString('hex');
+      return hex.replace(UUID, '$1-$2-$3-$4-$5');
     }
     default:
       throw new TypeError('the result has an unsupported type; upgrade the aspen package');

@@ -124,6 +124,12 @@ pub fn datum(value: Datum) -> JsDatum {
         Datum::Narrow(number) => JsDatum::C(number as f64),
         Datum::Float(number) => JsDatum::C(number),
         Datum::Wide(number) => JsDatum::D(number.into()),
+        Datum::Decimal(number) => JsDatum::E(number.to_string()),
+        Datum::Timestamp(time) => datum(Datum::Wide(time.timestamp_micros().into())),
+        Datum::Uuid(id) => JsDatum::E(id.to_string()),
+        Datum::Result(is_ok, payload) => {
+            datum(Datum::Case(if is_ok { "ok" } else { "err" }.into(), Some(payload)))
+        }
         Datum::Text(text) => JsDatum::E(text),
         Datum::Bytes(bytes) => JsDatum::F(bytes.into()),
         Datum::List(items) | Datum::Tuple(items) => {

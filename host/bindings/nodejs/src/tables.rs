@@ -68,7 +68,7 @@ impl Table {
         let query = selection.convert();
         run(env, abort, async move {
             let total = table.total(query?, at.convert()?).await?;
-            Ok((total.count as f64, datum(Datum::Wide(total.sum))))
+            Ok((total.count as f64, datum(Datum::new(total.sum, None))))
         })
     }
 

@@ -36,22 +36,29 @@ test('values follow the schema', async () => {
     flag: true,
     note: 'é}\0',
     blob: Buffer.of(0, 255),
-    status: 'Waiting',
+    status: 'waiting',
     labels: [],
-    scores: { a: -1, b: 1 },
+    scores: Object.entries({ a: -1, b: 1 }),
     pair: [255, 'x'],
     place: { x: 0, y: 2 },
-    payment: { tag: 'Card', val: id },
+    payment: { tag: 'card', val: id },
+    price: '9999999999999999.99',
+    rate: '7.9228162514264337593543950335',
+    paidAt: 253402300799999999n,
+    token: '0190b5a0-7d7d-7000-8000-0000000000ff',
   };
   assert.deepEqual(await sample.get(['g', id]), want);
   assert.deepEqual(await client.table('sample').get(['g', id]), want);
   assert.equal(await sample.get(['g', 0n]), undefined);
   assert.deepEqual(await all(sample.index('by_note').scan(['é}\0'])), [want]);
-  const small = sample.index('by_ratio').scan(['g', 'Waiting', { gt: -0.5, lt: 0.5 }]);
+  const small = sample.index('by_ratio').scan(['g', 'waiting', { gt: -0.5, lt: 0.5 }]);
   assert.deepEqual(await all(small), [want]);
   const { delta, ratio, payment } = (await sample.get(['g', 2n ** 64n - 1n])) ?? assert.fail();
-  assert.deepEqual([delta, ratio, payment], [1n, NaN, { tag: 'Cash' }]);
+  assert.deepEqual([delta, ratio, payment], [1n, NaN, { tag: 'cash' }]);
   assert.deepEqual(await sample.total('deltas', ['g', true]), { count: 2, sum: -(2n ** 64n) });
+  const exact = sample.index('by_price').scan(['g', want.price, want.paidAt, want.token]);
+  assert.deepEqual(await all(exact), [want]);
+  assert.equal((await sample.total('prices', ['g'])).sum, '9999999999999999.98');
   assert.deepEqual((await classes.get([-1n, 0]))?.unit_price, { ['__proto__']: [7n, undefined] });
 });
 
@@ -68,7 +75,7 @@ test('a historical read sees a deleted row', async () => {
   assert.equal(await classes.get([-1n, 300]), undefined);
   assert.equal((await classes.get([-1n, 300], { at: time }))?.from, 300);
   assert.deepEqual(await ids(classes.scan([], { limit: 1, reverse: true, at: time })), [300]);
-  assert.deepEqual(await classes.total('aspen', [], { at: time }), { count: 301, sum: 0n });
+  assert.deepEqual(await classes.total('aspen', [], { at: time }), { count: 301, sum: undefined });
 });
 
 test('a generated client sees only its fields and version', async () => {

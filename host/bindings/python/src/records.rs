@@ -75,6 +75,14 @@ pub fn datum(py: Python<'_>, value: Datum) -> PyResult<Py<PyAny>> {
         Datum::Wide(number) => number.into_py_any(py),
         Datum::Float(number) => number.into_py_any(py),
         Datum::Text(text) | Datum::Case(text, None) => text.into_py_any(py),
+        Datum::Decimal(number) => exact(py, "Decimal", number.to_string())?.into_py_any(py),
+        Datum::Timestamp(time) => {
+            exact(py, "from_micros", time.timestamp_micros())?.into_py_any(py)
+        }
+        Datum::Uuid(id) => exact(py, "UUID", id.to_string())?.into_py_any(py),
+        Datum::Result(is_ok, payload) => {
+            instance(py, if is_ok { "Ok" } else { "Err" }, (datum(py, *payload)?,))?.into_py_any(py)
+        }
         Datum::Bytes(bytes) => PyBytes::new(py, &bytes).into_py_any(py),
         Datum::List(items) => each(items)?.into_py_any(py),
         Datum::Tuple(items) => PyTuple::new(py, each(items)?)?.into_py_any(py),
@@ -87,6 +95,15 @@ pub fn datum(py: Python<'_>, value: Datum) -> PyResult<Py<PyAny>> {
             dict.into_py_any(py)
         }
     }
+}
+
+/// Calls a conversion in `aspen._values`.
+pub fn exact<'py>(
+    py: Python<'py>,
+    name: &str,
+    value: impl IntoPyObject<'py>,
+) -> PyResult<Bound<'py, PyAny>> {
+    py.import("aspen._values")?.call_method1(name, (value,))
 }
 
 /// Creates a `RowChange`.

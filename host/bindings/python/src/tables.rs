@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use aspen_bindings::{Stream, table_query};
+use aspen_bindings::{Datum, Stream, table_query};
 use aspen_client::tables::{FieldValue, Query};
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyFloat, PyString};
 
 use crate::arguments::{At, binary, to_read_at};
-use crate::records::{datum, instance};
+use crate::records::{datum, exact, instance};
 use crate::run::{Loop, ProcessLocal, Reply, defer, exception, plain, run, shared};
 use crate::streams::Feed;
 
@@ -59,7 +59,10 @@ impl Table {
         let query = to_query(selection)?;
         run(event_loop, async move {
             let total = table.total(query, to_read_at(at)?).await?;
-            Ok(defer(move |py| Ok(instance(py, "Total", (total.count, total.sum))?.unbind())))
+            Ok(defer(move |py| {
+                Ok(instance(py, "Total", (total.count, datum(py, Datum::new(total.sum, None))?))?
+                    .unbind())
+            }))
         })
     }
 
@@ -108,9 +111,12 @@ fn scalar(object: &Bound<'_, PyAny>) -> PyResult<FieldValue> {
         FieldValue::Integer(object.call_method0("__index__")?.extract()?)
     } else if let Some(bytes) = binary(object)? {
         FieldValue::Bytes(bytes)
+    } else if let Some(text) = exact(object.py(), "to_text", object)?.extract()? {
+        FieldValue::Text(text)
     } else {
         let found = object.get_type().name()?;
-        let message = format!("expected str, bytes, a number, bool or None, not {found}");
+        let message =
+            format!("expected str, bytes, a number, bool, datetime, UUID or None, not {found}");
         return Err(PyTypeError::new_err(message));
     })
 }

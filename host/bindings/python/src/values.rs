@@ -3,6 +3,8 @@
 //! ```text
 //! integers, floats   int, float: must be in range; bool is not accepted
 //! string, char       str
+//! decimal            Decimal, int or text; returned as Decimal
+//! timestamp, uuid    datetime with a time zone, UUID, or text; returned as datetime in UTC, UUID
 //! list<u8>           bytes, bytearray or memoryview; returned as bytes
 //! list, tuple        any ordered iterable; returned as list, tuple
 //! record             mapping or object with the fields; returned as dict. `a-b` becomes `a_b`
@@ -14,6 +16,8 @@
 //!
 //! Guarantees that integers are never truncated, and that errors include the path to the value.
 
+use aspen_client::tables::TableError;
+use aspen_client::typed::scalar;
 use aspen_core::function::{Field, FunctionSignature, Type};
 use aspen_core::val::Val;
 use pyo3::exceptions::{PyOverflowError, PyTypeError, PyValueError};
@@ -24,7 +28,7 @@ use pyo3::types::{
 };
 
 use crate::arguments::binary;
-use crate::records::instance;
+use crate::records::{exact, instance};
 
 type Object<'py> = Bound<'py, PyAny>;
 
@@ -84,6 +88,12 @@ fn read(object: &Object<'_>, ty: &Type) -> PyResult<Val> {
             }
         }
         Type::String => Val::String(text(object)?),
+        Type::Decimal if object.is_exact_instance_of::<PyInt>() => {
+            read(object.str()?.as_any(), ty)?
+        }
+        Type::Decimal => parse(object, "Decimal", scalar::parse_decimal)?,
+        Type::Timestamp => parse(object, "datetime", scalar::parse_timestamp)?,
+        Type::Uuid => parse(object, "UUID", scalar::parse_uuid)?,
         ty if ty.is_bytes() => Val::Bytes(bytes(object)?.into()),
         Type::List(element) => Val::List(each(object, std::iter::repeat(&**element), None)?),
         Type::Tuple(parts) => Val::Tuple(each(object, parts.iter(), Some(parts.len()))?),
@@ -94,6 +104,17 @@ fn read(object: &Object<'_>, ty: &Type) -> PyResult<Val> {
         Type::Result(ok, err) => result(object, ok.as_deref(), err.as_deref())?,
         Type::Flags(flags) => flag_set(object, flags)?,
     })
+}
+
+/// Reads a decimal, a timestamp or a UUID through its text, which never rounds.
+fn parse<T: Into<Val>>(
+    object: &Object<'_>,
+    expected: &str,
+    parse: fn(&str) -> Result<T, TableError>,
+) -> PyResult<Val> {
+    let text: Option<String> = exact(object.py(), "to_text", object)?.extract()?;
+    let Some(text) = text else { return type_error(object, expected) };
+    parse(&text).map(Into::into).map_err(|error| PyValueError::new_err(error.to_string()))
 }
 
 fn integer<'a, 'py, T>(object: &'a Object<'py>, ty: &Type) -> PyResult<T>
@@ -299,6 +320,9 @@ fn write<'py>(py: Python<'py>, value: &Val) -> PyResult<Object<'py>> {
         Val::U64(it) => it.into_pyobject(py)?.into_any(),
         Val::F32(bits) => f64::from(f32::from_bits(*bits)).into_pyobject(py)?.into_any(),
         Val::F64(bits) => f64::from_bits(*bits).into_pyobject(py)?.into_any(),
+        Val::Decimal(it) => exact(py, "Decimal", it.to_string())?,
+        Val::Timestamp(it) => exact(py, "from_micros", it.timestamp_micros())?,
+        Val::Uuid(it) => exact(py, "UUID", it.to_string())?,
         Val::Char(it) => it.into_pyobject(py)?.into_any(),
         Val::String(it) | Val::Enum(it) => PyString::new(py, it).into_any(),
         Val::Bytes(it) => PyBytes::new(py, it).into_any(),

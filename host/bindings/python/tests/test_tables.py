@@ -5,6 +5,8 @@ import os
 import unittest
 from collections.abc import Iterable
 from datetime import datetime, timezone
+from decimal import Decimal
+from uuid import UUID
 
 import aspen
 from aspen import Range, Total, errors
@@ -36,12 +38,16 @@ class Tables(unittest.TestCase):
             "flag": True,
             "note": "é}\0",
             "blob": b"\x00\xff",
-            "status": "Waiting",
+            "status": "waiting",
             "labels": [],
-            "scores": {"a": -1, "b": 1},
+            "scores": [("a", -1), ("b", 1)],
             "pair": (255, "x"),
             "place": {"x": 0, "y": 2.0},
-            "payment": ("Card", 2**53 + 1),
+            "payment": ("card", 2**53 + 1),
+            "price": Decimal("9999999999999999.99"),
+            "rate": Decimal("7.9228162514264337593543950335"),
+            "paid_at": datetime.max.replace(tzinfo=timezone.utc),
+            "token": UUID("0190b5a0-7d7d-7000-8000-0000000000ff"),
         }
         table = SampleTable(self.client)
         # Unlike equality, `repr` distinguishes 2 from 2.0.
@@ -49,10 +55,13 @@ class Tables(unittest.TestCase):
         self.assertEqual(self.client.table("sample").get("g", 2**53 + 1), want)
         self.assertIsNone(table.get("g", 2**53))
         self.assertEqual(list(table.by_note("é}\0")), [want])
-        self.assertEqual(list(table.by_ratio("g", "Waiting", Range(gt=-0.5, lt=0.5))), [want])
+        self.assertEqual(list(table.by_ratio("g", "waiting", Range(gt=-0.5, lt=0.5))), [want])
         first = next(table.scan())
-        self.assertEqual((first["note"], first["payment"], first["labels"]), (None, "Cash", [""]))
+        self.assertEqual((first["note"], first["payment"], first["labels"]), (None, "cash", [""]))
         self.assertEqual(table.deltas("g", True), Total(2, -(2**64)))
+        exact = table.by_price("g", want["price"], want["paid_at"], want["token"])
+        self.assertEqual(list(exact), [want])
+        self.assertEqual(table.prices("g").sum, Decimal("9999999999999999.98"))
 
     def test_scan_continues_across_pages(self) -> None:
         table = ClassTable(self.client)

@@ -5,7 +5,8 @@
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Manifest;
-use aspen_core::ids::{ComponentHash, Name, ShardId};
+use aspen_core::ids::{ComponentHash, Fuel, Name, ShardId};
+use aspen_core::limits::ALIAS_FUEL_MAX;
 use aspen_core::view::Alias;
 use aspen_protocol::{ComponentInfo, request};
 use futures::FutureExt;
@@ -85,6 +86,22 @@ impl Functions<'_> {
         percent: Option<u8>,
     ) -> Result<(), Error> {
         self.deploy(&to_name(name)?, component, percent, Some(to_name(source)?)).boxed().await
+    }
+
+    /// Sets the fuel limit of the calls, queries, timers and migrations of an alias. `None` restores
+    /// the default. Later deployments keep the limit. Requires the `admin` permission.
+    ///
+    /// # Errors
+    /// `NotFound` if the alias does not exist, and `InvalidArgument` if the limit is 0 or above
+    /// [`ALIAS_FUEL_MAX`]. `OutcomeUnknown` if some shards may have been updated; repeat the request.
+    pub async fn set_fuel_limit(self, name: &str, limit: Option<u64>) -> Result<(), Error> {
+        if let Some(limit) = limit.filter(|it| !(1..=ALIAS_FUEL_MAX).contains(it)) {
+            return Err(Error::invalid(format!(
+                "fuel limit is {limit}; the range is 1 to {ALIAS_FUEL_MAX}"
+            )));
+        }
+        self.update_alias(&Command::LimitFuel { name: to_name(name)?, limit: limit.map(Fuel::new) })
+            .await
     }
 
     /// Proposes an alias change on every shard.

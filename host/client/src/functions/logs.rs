@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aspen_core::function::{CallRecord, FunctionStatistics};
-use aspen_core::ids::{ComponentHash, LogIndex, RequestId, ShardId};
+use aspen_core::ids::{LogIndex, RequestId, ShardId};
 use aspen_protocol::request;
 use tokio::time::timeout;
 
@@ -67,14 +67,6 @@ impl Functions<'_> {
     pub async fn statistics(self) -> Result<Vec<FunctionStatistics>, Error> {
         let of_shard = async |shard| self.client.send(shard, request::Statistics { shard }).await;
         let found = self.client.read_all_shards(of_shard).await?;
-        let mut all: BTreeMap<(ComponentHash, String), FunctionStatistics> = BTreeMap::new();
-        for one in found.into_iter().flatten() {
-            let key = (one.component, one.function.clone());
-            match all.get_mut(&key) {
-                Some(sum) => sum.add(&one),
-                None => drop(all.insert(key, one)),
-            }
-        }
-        Ok(all.into_values().collect())
+        Ok(FunctionStatistics::merge(found.into_iter().flatten()))
     }
 }

@@ -8,13 +8,13 @@ use aspen_core::state::JobStep;
 use aspen_core::val::Val;
 use aspen_tables::TableError;
 use aspen_tables::cbor::token::Token;
+use aspen_tables::codec::Output;
 use aspen_tables::descriptor::Descriptor;
 use aspen_tables::layout::{self, MARKERS, ROWS, SHADOWS, sibling};
-use aspen_tables::row::Row;
+use aspen_tables::row::{Row, Values};
 use aspen_tables::schema::Schema;
 use aspen_tables::shadow;
 use aspen_tables::store::Store;
-use aspen_tables::value::Value;
 use tokio::time::Instant;
 
 use super::batch::Batch;
@@ -115,31 +115,33 @@ impl CopyRows<'_> {
 
     /// Runs the migration function as a query.
     async fn migrate(&self, step: &Step<'_>, stored: &[&[u8]]) -> Result<Vec<Row<'_>>, Error> {
-        let Schema { name, fields, previous, .. } = self.schema;
+        let Schema { name, fields, previous, encoding, .. } = self.schema;
         let previous = previous.as_ref().ok_or_else(|| Error::invalid("no migration function"))?;
-        let mut input = vec![];
+        let mut input = Output::new(*encoding);
         for token in [Token::Array(2), Token::Text(name), Token::Array(stored.len())] {
-            token.write(&mut input);
+            input.token(token);
         }
         for stored in stored {
             let row = Row::decode(self.table, stored);
-            row.and_then(|row| row.project(&previous.fields, &mut input))
+            row.and_then(|row| row.project(&previous.fields, None, &mut input))
                 .map_err(Error::invalid)?;
         }
-        let args = [Val::Bytes(input.into())];
+        input.end_array();
+        input.end_array();
+        let args = [Val::Bytes(input.finish().into())];
         let client = step.tables.client;
         let key = &step.tasks[0].key;
         let reply = client.query(self.alias.as_str(), &previous.export, key, &args, ReadAt::Latest);
         let malformed = || Error::invalid("the migration function returned malformed rows");
         let Some(Val::Bytes(output)) = reply.await?.value else { return Err(malformed()) };
-        let list = |list: Value, length| {
-            list.into_list().ok().filter(|it| it.len() == length).ok_or_else(malformed)
-        };
-        let row = |row| {
-            let names = fields.iter().map(|field| &field.name);
-            Ok(Row::new(self.target, names.zip(list(row, fields.len())?))?)
-        };
-        list(Value::decode(&output)?, stored.len())?.into_iter().map(row).collect()
+        let mut rest = &output[..];
+        if Token::read(&mut rest).ok() != Some(Token::Array(stored.len())) {
+            return Err(malformed());
+        }
+        let row =
+            |_| Row::declared(self.target, fields, Values::take(fields, *encoding, &mut rest)?);
+        let rows = stored.iter().map(row).collect::<Result<_, _>>()?;
+        rest.is_empty().then_some(rows).ok_or_else(malformed)
     }
 }
 

@@ -15,15 +15,16 @@ use aspen_protocol::WatchToken;
 use aspen_tables::descriptor::{Descriptor, IndexDescriptor};
 use aspen_tables::layout::{self, ROWS, SHADOWS, Selection};
 use aspen_tables::row::{self, epoch_of};
-use aspen_tables::schema::{Field, Schema};
+use aspen_tables::schema::{Field, Schema, field};
 use aspen_tables::shadow::is_stale;
 use aspen_tables::types::Type;
 use aspen_tables::value::Value;
-use aspen_tables::write::Total;
+use aspen_tables::write;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 
 use super::catalog::{PRIMARY, not_found};
+use super::tag_order::TagOrder;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::handles::Tables;
@@ -39,10 +40,9 @@ const INDEX_PAGE_ROWS: usize = 128;
 pub struct Row {
     /// A map from field names to values. It is displayed as JSON.
     pub fields: Value,
-    /// The version of the row type. It is 0 if a watch delivers a row of a version that the table
-    /// no longer has.
+    /// The version of the row type. A watch may deliver rows of earlier versions.
     pub version: u32,
-    /// The type of each field, in order. It is empty if the version is 0.
+    /// The type of each field, in order.
     pub types: Vec<Type>,
     /// The former names of fields, each with the field's position.
     former: Vec<(String, usize)>,
@@ -54,7 +54,7 @@ pub struct Row {
 pub struct Query {
     /// The index, or `None` for the primary key.
     pub index: Option<String>,
-    /// An empty selection selects everything, ordered by the bytes of the tags.
+    /// An empty selection selects everything.
     pub selection: Selection,
     pub reverse: bool,
     /// The maximum number of rows. A page may end earlier.
@@ -70,6 +70,14 @@ pub struct RowPage {
     pub rows: Vec<Row>,
     /// The cursor for [`Query::after`], or `None` at the end of the range.
     pub next: Option<Vec<u8>>,
+}
+
+/// The number of rows in some groups, and the sum of a field over them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Total<S = Value> {
+    pub count: i128,
+    /// An integer or a decimal, or null for a count. Nulls in the field count as 0.
+    pub sum: S,
 }
 
 /// An insert, update or delete.
@@ -92,8 +100,6 @@ pub struct RowChange<T = Row> {
 pub struct RowWatch {
     client: Client,
     table: Descriptor,
-    /// The descriptor before the last migration that the watch has seen.
-    previous: Option<Descriptor>,
     declared: Option<Schema>,
     watch: Watch,
     /// A change set that is not decoded yet.
@@ -122,23 +128,23 @@ impl Row {
     /// # Errors
     /// `FailedPrecondition` if the row is corrupt or newer than the descriptor.
     pub fn decode(table: &Descriptor, stored: &[u8]) -> Result<Row, Error> {
-        if epoch_of(stored) < Some(table.since)
-            && let Some((_, fields)) = row::untyped(stored)
-        {
-            return Ok(Row {
-                fields: Value::Map(fields),
-                version: 0,
-                types: vec![],
-                former: vec![],
-            });
-        }
-        let row = row::Row::decode(table, stored)?;
-        let types = table.fields.iter().map(|field| field.ty.clone()).collect();
-        let fields = table.fields.iter().enumerate();
-        let former =
-            fields.flat_map(|(at, it)| it.renamed_from.iter().map(move |it| (it.clone(), at)));
-        let fields = Value::Map(row.into_entries());
-        Ok(Row { fields, version: table.version, types, former: former.collect() })
+        let epoch = epoch_of(stored).ok_or_else(|| row::corrupt(table))?;
+        let Some((version, fields)) = table.version_at(epoch) else {
+            if epoch > table.epoch || table.since == 1 {
+                return Err(row::corrupt(table).into());
+            }
+            return Err(Error::precondition(format!(
+                "{} no longer has the version of this row; start the watch later",
+                table.name
+            )));
+        };
+        let types = fields.iter().map(|field| field.ty.clone()).collect();
+        let former = fields
+            .iter()
+            .enumerate()
+            .flat_map(|(at, it)| it.renamed_from.iter().map(move |it| (it.clone(), at)))
+            .collect();
+        Ok(Row { fields: Value::Map(row::entries(table, fields, stored)?), version, types, former })
     }
 
     /// Returns exactly the declared fields; see [`Tables::declared`].
@@ -176,11 +182,14 @@ const REGENERATE: &str = "regenerate the client with `aspen function client-gen`
 fn check_version(Schema { name, version, .. }: &Schema, found: u32) -> Result<(), Error> {
     let found = match found {
         _ if found == *version => return Ok(()),
-        0 => "a version that the table no longer has; start the watch later".into(),
         _ if found < *version => format!("version {found}; read after the migration has finished"),
         _ => format!("version {found}; {REGENERATE}"),
     };
     Err(Error::precondition(format!("expected version {version} of table {name}, found {found}")))
+}
+
+fn snapshot_needs_time() -> Error {
+    Error::invalid("to scan one snapshot of a table, specify a timestamp")
 }
 
 /// A query, resolved against a descriptor.
@@ -188,6 +197,8 @@ struct Resolved {
     index: Option<IndexDescriptor>,
     prefix: Vec<u8>,
     range: KeyRange,
+    /// The position of the cursor, without the prefix.
+    after: Option<Vec<u8>>,
 }
 
 impl Resolved {
@@ -197,21 +208,23 @@ impl Resolved {
             return Err(Error::invalid("counts and sums have totals; other indexes have rows"));
         }
         let mut range = if query.selection == Selection::new([]) {
-            b"{".to_vec()..b"|".to_vec()
+            b"A".to_vec()..b"|".to_vec()
         } else {
             let range = query.selection.clone().range(table.shape(), index.map(|it| &it.index))?;
             range.unwrap_or_default()
         };
         let rows = layout::prefix(&table.name, ROWS);
         let prefix = index.map_or(rows, |index| layout::index_prefix(&table.name, index));
+        let mut after = None;
         if let Some(cursor) = &query.after {
             let index = index.map(|it| &it.index);
             let position = query.selection.position(table.shape(), index, &prefix, cursor)?;
             layout::resume(&mut range, position, query.reverse);
+            after = Some(position.into());
         }
         let Range { start, end } = range;
         let range = ([&prefix[..], &start].concat()..[&prefix[..], &end].concat()).into();
-        Ok(Self { index: index.cloned(), prefix, range })
+        Ok(Self { index: index.cloned(), prefix, range, after })
     }
 }
 
@@ -272,14 +285,27 @@ impl Tables<'_> {
         let limit =
             query.index.as_ref().map(|_| INDEX_PAGE_ROWS).into_iter().chain(query.limit).min();
         let options = ScanOptions::default().reverse(query.reverse).limit(limit).at(at);
-        let page = self.client.scan_page(resolved.range.clone(), options).await?;
-        let last = page.items.last().filter(|_| page.next.is_some());
-        let next = last.map(|last| layout::cursor(&resolved.prefix, last.key.as_bytes()));
+        let is_local = resolved.index.as_ref().is_none_or(|it| !it.index.global);
+        let has_text_tags = is_local && field(&table.fields, &table.key[0])?.ty == Type::String;
+        let (items, more) = if has_text_tags && query.selection.equal.is_empty() {
+            if at == ReadAt::Snapshot {
+                return Err(snapshot_needs_time());
+            }
+            let Resolved { prefix, after, .. } = &resolved;
+            let order = TagOrder { client: self.client, prefix, options };
+            Box::pin(order.page(after.as_deref(), query.reverse, limit)).await?
+        } else {
+            let page = self.client.scan_page(resolved.range.clone(), options).await?;
+            (page.items, page.next.is_some())
+        };
+        let next = items
+            .last()
+            .filter(|_| more)
+            .map(|last| layout::cursor(&resolved.prefix, last.key.as_bytes()));
         let mut rows = vec![];
         // Concurrent gets share messages, but each historical read holds one of a shard's few
         // views.
-        for items in page.items.chunks(if at.historical().is_some() { 1 } else { INDEX_PAGE_ROWS })
-        {
+        for items in items.chunks(if at.historical().is_some() { 1 } else { INDEX_PAGE_ROWS }) {
             let index = resolved.index.as_ref();
             let reads: Vec<_> = items.iter().map(|it| self.row_of(table, index, it, at)).collect();
             rows.extend(try_join_all(reads).await?.into_iter().flatten());
@@ -299,7 +325,7 @@ impl Tables<'_> {
         at: ReadAt,
     ) -> Result<Option<Vec<Row>>, Error> {
         if matches!(at, ReadAt::Snapshot) {
-            return Err(Error::invalid("to scan one snapshot of a table, specify a timestamp"));
+            return Err(snapshot_needs_time());
         }
         if query.limit == Some(0) {
             return Ok(None);
@@ -327,16 +353,17 @@ impl Tables<'_> {
     async fn sum(self, table: &Descriptor, query: &Query, at: ReadAt) -> Result<Total, Error> {
         self.declared.map_or(Ok(()), |schema| check_version(schema, table.version))?;
         let resolved = Resolved::new(table, query, true)?;
-        let mut total = Total::default();
+        let mut total = write::Total::default();
         if !resolved.range.is_empty() {
             let options =
                 ScanOptions::default().at(at.historical().map_or(ReadAt::Snapshot, |_| at));
             let mut scan = self.client.scan(resolved.range.clone(), options).await?;
             while let Some(item) = scan.try_next().await? {
-                total = total.plus(Total::decode(Some(item.record.value.as_bytes()))?);
+                total = total.plus(write::Total::decode(Some(item.record.value.as_bytes()))?);
             }
         }
-        Ok(total)
+        let sum = resolved.index.map(|it| total.typed_sum(&table.fields, &it.index)).transpose()?;
+        Ok(Total { count: total.count, sum: sum.unwrap_or_default() })
     }
 
     /// Watches the rows whose primary keys start with the values `prefix`, or all rows if it is
@@ -379,16 +406,7 @@ impl Tables<'_> {
         let changes = VecDeque::new();
         let client = self.client.clone();
         let token = watch.token();
-        Ok(RowWatch {
-            client,
-            table,
-            previous: None,
-            declared,
-            watch,
-            received: None,
-            changes,
-            token,
-        })
+        Ok(RowWatch { client, table, declared, watch, received: None, changes, token })
     }
 
     /// Like [`Row::decode`], but first reloads the descriptor if the row is newer.
@@ -481,7 +499,10 @@ impl RowWatch {
             let mut decoded = VecDeque::new();
             for change in changes {
                 let after = self.row(change.after).await?;
-                let before = self.row(change.before).await?;
+                let before = match self.row(change.before).await {
+                    Err(error) if error.kind() == ErrorKind::FailedPrecondition => None,
+                    before => before?,
+                };
                 let project = |row: Row| row.project(self.declared.as_ref());
                 let after = after.map(project).transpose()?;
                 let before = before.and_then(|row| project(row).ok());
@@ -511,16 +532,6 @@ impl RowWatch {
 
     async fn row(&mut self, image: Option<Image>) -> Result<Option<Row>, Error> {
         let Some(value) = image.and_then(|image| image.value) else { return Ok(None) };
-        let stored = value.as_bytes();
-        let epoch = epoch_of(stored);
-        if let Some(previous) = self.previous.as_ref().filter(|it| epoch <= Some(it.epoch)) {
-            return Row::decode(previous, stored).map(Some);
-        }
-        let before = (epoch > Some(self.table.epoch)).then(|| self.table.clone());
-        let row = self.client.tables().decode(&mut self.table, stored).await;
-        if let Some(before) = before.filter(|it| it.since != self.table.since) {
-            self.previous = Some(before);
-        }
-        row.map(Some)
+        self.client.tables().decode(&mut self.table, value.as_bytes()).await.map(Some)
     }
 }

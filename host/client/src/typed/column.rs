@@ -3,10 +3,8 @@
 //! Out of scope: comparing the generated types with the table's, which `Tables::declared` does
 //! before a row is converted.
 
-use std::collections::BTreeMap;
-
+use aspen_tables::scalar::{Decimal, Timestamp, Uuid};
 use aspen_tables::value::Value;
-use bytes::Bytes;
 
 /// A row, or the type of one of its fields.
 pub trait Column: Sized {
@@ -100,8 +98,12 @@ macro_rules! scalars {
 scalars! {
     bool: Value::Bool(value) => Some(value);
     u8, u16, u32, u64, i8, i16, i32, i64: Value::Integer(number) => number.try_into().ok();
+    i128: Value::Integer(number) => Some(number);
     f32: Value::Float(number) => Some(number as f32);
     f64: Value::Float(number) => Some(number);
+    Decimal: Value::Decimal(number) => Some(number);
+    Timestamp: Value::Timestamp(time) => Some(time);
+    Uuid: Value::Uuid(id) => Some(id);
     String: Value::Text(text) => Some(text);
 }
 
@@ -111,15 +113,16 @@ impl<T: AsRef<str> + ?Sized> Argument<String> for &T {
     }
 }
 
-impl<T: AsRef<[u8]>> Argument<Bytes> for T {
+impl<T: AsRef<[u8]>> Argument<Vec<u8>> for T {
     fn into_field(self) -> Value {
         Value::Bytes(self.as_ref().into())
     }
 }
 
-impl Column for Bytes {
-    fn from_field(value: Value) -> Option<Self> {
-        if let Value::Bytes(bytes) = value { Some(bytes.into()) } else { None }
+/// The sum of a count.
+impl Column for () {
+    fn from_field(_: Value) -> Option<Self> {
+        Some(())
     }
 }
 
@@ -138,14 +141,15 @@ impl<T: Column> Column for Option<T> {
 
 impl<T: Column> Column for Vec<T> {
     fn from_field(value: Value) -> Option<Self> {
-        value.into_list().ok()?.into_iter().map(T::from_field).collect()
-    }
-}
-
-impl<T: Column> Column for BTreeMap<String, T> {
-    fn from_field(value: Value) -> Option<Self> {
-        let Value::Map(entries) = value else { return None };
-        entries.into_iter().map(|(name, value)| Some((name, T::from_field(value)?))).collect()
+        match value {
+            Value::Bytes(bytes) => bytes.into_iter().map(|it| T::from_field(it.into())).collect(),
+            // As in a function's result, a map is a list of pairs.
+            Value::Map(entries) => entries
+                .into_iter()
+                .map(|(key, it)| T::from_field(Value::List(vec![key.into(), it])))
+                .collect(),
+            value => value.into_list().ok()?.into_iter().map(T::from_field).collect(),
+        }
     }
 }
 

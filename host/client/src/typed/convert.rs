@@ -9,6 +9,7 @@ use std::convert::Infallible;
 
 use aspen_core::error_text::debug_is_text;
 use aspen_core::val::Val;
+use aspen_tables::scalar::{Decimal, Timestamp, Uuid};
 use snafu::Snafu;
 
 /// A value is not of the type that was expected.
@@ -72,6 +73,9 @@ fn kind(val: &Val) -> String {
         Val::Option(_) => "option",
         Val::Result(_) => "result",
         Val::Flags(_) => "flags",
+        Val::Decimal(_) => "decimal",
+        Val::Timestamp(_) => "timestamp",
+        Val::Uuid(_) => "uuid",
     }
     .into()
 }
@@ -143,6 +147,9 @@ plain! {
     f32, F32, "f32", f32::from_bits;
     f64, F64, "f64", f64::from_bits;
     char, Char, "char", char::from;
+    Decimal, Decimal, "decimal", Decimal::from;
+    Timestamp, Timestamp, "timestamp", Timestamp::from;
+    Uuid, Uuid, "uuid", Uuid::from;
     String, String, "string", String::from;
 }
 

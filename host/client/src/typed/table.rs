@@ -17,14 +17,13 @@ use std::sync::Arc;
 use aspen_protocol::WatchToken;
 use aspen_tables::schema::Schema;
 use aspen_tables::value::Value;
-use aspen_tables::write::Total;
 use futures::{Stream, TryStreamExt, stream};
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::handles::Tables;
 use crate::options::ReadAt;
-use crate::tables::{Query, Row, RowChange, RowWatch};
+use crate::tables::{Query, Row, RowChange, RowWatch, Total};
 use crate::typed::column::{Argument, Column};
 use crate::typed::error::outdated;
 use crate::watch::WatchFrom;
@@ -53,9 +52,9 @@ pub struct Select<Kind, Next> {
 #[derive(Clone, Debug)]
 pub struct Rows<T>(PhantomData<T>);
 
-/// Marks a [`Select`] that reads a count or a sum.
+/// Marks a [`Select`] that reads a sum of type `S`, or a count if `S` is `()`.
 #[derive(Clone, Debug)]
-pub struct Groups;
+pub struct Groups<S>(PhantomData<S>);
 
 /// Marks a [`Select`] that watches rows.
 #[derive(Clone, Debug)]
@@ -159,16 +158,18 @@ impl<T: Column, Next> Select<Rows<T>, Next> {
     }
 }
 
-impl<Next> Select<Groups, Next> {
+impl<S: Column, Next> Select<Groups<S>, Next> {
     /// Reads a historical state.
     pub fn at(self, at: ReadAt) -> Self {
         Self { at, ..self }
     }
 
     /// Returns the count and the sum over the selected groups.
-    pub async fn total(self) -> Result<Total, Error> {
+    pub async fn total(self) -> Result<Total<S>, Error> {
         let (tables, name) = self.table.open()?;
-        tables.total(name, &self.query, self.at).await
+        let Total { count, sum } = tables.total(name, &self.query, self.at).await?;
+        let mismatch = || outdated("a sum", format!("expected {}", std::any::type_name::<S>()));
+        Ok(Total { count, sum: S::from_field(sum).ok_or_else(mismatch)? })
     }
 }
 

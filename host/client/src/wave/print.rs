@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use aspen_core::val::Val;
+use aspen_tables::scalar::format_timestamp;
 use wasm_wave::wasm::{WasmTypeKind as Kind, WasmValue};
 
 /// Formats a value as WAVE. Bytes that are printable text are formatted as a string.
@@ -68,6 +69,9 @@ impl WasmValue for Wave {
         Char unwrap_char -> char { Val::Char(val) => *val }
         String unwrap_string -> Cow<'_, str> {
             Val::String(text) => text.into(),
+            Val::Decimal(number) => number.to_string().into(),
+            Val::Timestamp(time) => format_timestamp(*time).into(),
+            Val::Uuid(id) => id.to_string().into(),
             Val::Bytes(bytes) if is_text(bytes) => String::from_utf8_lossy(bytes)
         }
         List unwrap_list -> Items<'_, Cow<'_, Self>> {

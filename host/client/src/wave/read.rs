@@ -5,12 +5,20 @@
 
 use aspen_core::function::{Field, Type};
 use aspen_core::val::Val;
+use aspen_tables::scalar::{parse_decimal, parse_timestamp, parse_uuid};
 use wasm_wave::ast::Node;
 use wasm_wave::parser::{ParserError, ParserErrorKind};
 use wasm_wave::untyped::UntypedValue;
 
 /// Parses `text` as a value of type `ty`, or returns an error message.
 pub(super) fn read(ty: &Type, text: &str) -> Result<Val, String> {
+    // Most timestamps and UUIDs are not WAVE, so a whole argument needs no quotes.
+    let bare = if let Type::Option(some) = ty { some } else { ty };
+    let is_wave = ["\"", "some", "none"].iter().any(|start| text.trim().starts_with(start));
+    if bare.carrier().is_some() && !is_wave {
+        let val = exact(bare, text)?;
+        return Ok(if bare == ty { val } else { Val::Option(Some(val.into())) });
+    }
     let tree = UntypedValue::parse(text).map_err(|error| syntax(&error))?;
     convert(ty, tree.node(), text)
 }
@@ -76,7 +84,18 @@ fn convert(ty: &Type, node: &Node, src: &str) -> Result<Val, String> {
             Ok(Err(node)) => Err(payload("err", err.as_deref(), node, src)?),
             Err(_) => Ok(flat(ok.as_deref())?),
         }),
+        Type::Decimal | Type::Timestamp | Type::Uuid => {
+            exact(ty, &node.as_str(src).unwrap_or(src[node.span()].into()))?
+        }
         _ => scalar(ty, node, src).ok_or_else(mismatch)?,
+    })
+}
+
+fn exact(ty: &Type, text: &str) -> Result<Val, String> {
+    Ok(match ty {
+        Type::Decimal => parse_decimal(text)?.into(),
+        Type::Timestamp => parse_timestamp(text)?.into(),
+        _ => parse_uuid(text)?.into(),
     })
 }
 

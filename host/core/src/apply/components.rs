@@ -18,9 +18,10 @@ use crate::apply::context::Context;
 use crate::apply::scope::intersect;
 use crate::entry::{Outcome, Upload};
 use crate::function::Functions;
-use crate::ids::{ComponentHash, Name, Owner};
+use crate::ids::{ComponentHash, Fuel, Name, Owner};
 use crate::limits::{
-    ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENT_BYTES_MAX, COMPONENTS_MAX, LARGE_COMPONENTS_MAX,
+    ALIAS_FUEL_MAX, ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENT_BYTES_MAX, COMPONENTS_MAX,
+    LARGE_COMPONENTS_MAX,
 };
 use crate::refusal::{Refusal, Resource};
 use crate::state::{CatalogItem, State};
@@ -165,8 +166,21 @@ pub fn canary<S: State>(
             Some(Canary { target, percent: *percent })
         }
     };
-    let history = before.history.clone();
-    replace(state, name, Some(&before), Alias { history, canary })?;
+    replace(state, name, Some(&before), Alias { canary, ..Alias::clone(&before) })?;
+    Ok(Outcome::AliasSet)
+}
+
+/// Sets the fuel limit of an alias's calls; `None` restores the default.
+pub fn limit_fuel<S: State>(
+    state: &mut S,
+    name: &Name,
+    limit: Option<Fuel>,
+) -> Result<Outcome, HostError> {
+    let Some(before) = state.alias(name)? else {
+        return Ok(Outcome::Refused(Refusal::ComponentUnknown));
+    };
+    let fuel_limit = limit.map(|limit| Fuel::new(limit.get().min(ALIAS_FUEL_MAX)));
+    replace(state, name, Some(&before), Alias { fuel_limit, ..Alias::clone(&before) })?;
     Ok(Outcome::AliasSet)
 }
 
@@ -310,7 +324,8 @@ fn set<S: State>(
         history.push(target);
         history.drain(..history.len().saturating_sub(ALIAS_HISTORY_MAX));
     }
-    replace(state, name, before.as_deref(), Alias { history, canary: None })?;
+    let fuel_limit = before.as_ref().and_then(|alias| alias.fuel_limit);
+    replace(state, name, before.as_deref(), Alias { history, canary: None, fuel_limit })?;
     Ok(Outcome::AliasSet)
 }
 

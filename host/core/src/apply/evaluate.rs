@@ -10,7 +10,7 @@ use crate::apply::context::Context;
 use crate::apply::guard::GuardedView;
 use crate::apply::scope::call_with_authority;
 use crate::function::{Call, CallInput, CallResult, Functions};
-use crate::ids::{ComponentHash, ComponentRef, Revision};
+use crate::ids::{ComponentHash, ComponentRef, Fuel, Revision};
 use crate::key::Key;
 use crate::refusal::Refusal;
 use crate::state::Authority;
@@ -49,6 +49,7 @@ pub(crate) fn evaluate(
         caller,
         principal: call.scope.principal.as_deref(),
         profile,
+        fuel_limit: resolved.fuel_limit,
     };
     if locks.is_free() {
         let called = call_with_authority(functions, view, &input, call, deployer, authority)?;
@@ -66,6 +67,7 @@ pub(crate) fn evaluate(
 #[derive(Clone, Debug)]
 pub struct Resolved {
     pub component: ComponentHash,
+    pub fuel_limit: Option<Fuel>,
     alias: Option<Arc<Alias>>,
 }
 
@@ -84,14 +86,18 @@ pub fn resolve(
 ) -> Result<Option<Resolved>, HostError> {
     Ok(match component {
         ComponentRef::Name(name) => {
-            let resolved =
-                |alias: Arc<Alias>| Resolved { component: alias.of(name, key), alias: Some(alias) };
-            view.components().alias(name)?.map(resolved)
+            let Some(alias) = view.components().alias(name)? else { return Ok(None) };
+            let mut fuel_limit = alias.fuel_limit;
+            // A migration runs with the limit of the alias that it deploys.
+            if name.is_staging() {
+                fuel_limit = view.components().alias(&name.base())?.and_then(|it| it.fuel_limit);
+            }
+            Some(Resolved { component: alias.of(name, key), fuel_limit, alias: Some(alias) })
         }
         // Check the state, because a removed component may still be cached on this replica but not
         // on others.
         ComponentRef::Hash(hash) => {
-            let resolved = Resolved { component: *hash, alias: None };
+            let resolved = Resolved { component: *hash, fuel_limit: None, alias: None };
             view.components().has_component(hash)?.then_some(resolved)
         }
     })

@@ -14,7 +14,7 @@ use crate::entry::claim::Claim;
 use crate::entry::outcome::Outcome;
 use crate::function::Call;
 use crate::ids::{
-    Caller, ComponentHash, LayoutId, LeaseId, Name, Owner, ProfileId, RequestId, Revision,
+    Caller, ComponentHash, Fuel, LayoutId, LeaseId, Name, Owner, ProfileId, RequestId, Revision,
     Timestamp, TxnId,
 };
 use crate::key::{Key, Pattern};
@@ -158,6 +158,16 @@ pub enum Command {
     CancelJob { id: u64, spec: Box<JobSpec> },
     /// Takes one step of a job. Sent by the node that runs it.
     AdvanceJob(Box<JobStep>),
+    /// Sets the fuel limit of an alias, up to [`crate::limits::ALIAS_FUEL_MAX`]. `None` restores the
+    /// default.
+    LimitFuel { name: Name, limit: Option<Fuel> },
+}
+
+impl Entry {
+    /// Returns the principal that the entry counts against.
+    pub fn owner(&self) -> Owner {
+        self.tenant.as_ref().map_or(Owner::ADMIN, |tenant| tenant.owner)
+    }
 }
 
 impl Command {
@@ -178,6 +188,7 @@ impl Command {
             Command::Verify | Command::Resume { .. } | Command::Restore(_) => false,
             Command::Release { .. } | Command::Bind { .. } | Command::Recall => true,
             Command::StartJob(_) | Command::CancelJob { .. } | Command::AdvanceJob(_) => true,
+            Command::LimitFuel { .. } => true,
             Command::FireTimer(_) => false,
         }
     }
@@ -251,6 +262,7 @@ impl fmt::Display for Command {
             Command::Forget(_) => "discard finished cross-shard transactions",
             Command::Point { .. } => "set an alias",
             Command::RemoveName { .. } => "remove an alias",
+            Command::LimitFuel { .. } => "set a fuel limit",
             Command::Canary { .. } => "set or remove a canary",
             Command::SetTimer(_) => "set a timer",
             Command::CancelTimer(_) => "cancel a timer",

@@ -3,8 +3,7 @@
 //! Guarantees that each call is recorded once, under its log index. Indexes are the same on every
 //! replica, so a reader can resume on a different replica. The call log is not replicated: it is in
 //! memory, bounded, and reset on restart. A cross-shard call is recorded under the entry that holds
-//! its commit decision, which describes what the call did. Out of scope: queries, which bypass the
-//! log.
+//! its commit decision, which describes what the call did. Queries have metrics, but no log.
 //!
 //! [`CallReport`]: diagnostic information about a call.
 
@@ -83,14 +82,8 @@ impl CallLog {
         micros: u64,
         describe: impl FnOnce(CallReport) -> CallRecord,
     ) {
-        let key = (called.component, function);
-        match self.functions.binary_search_by_key(&key, |it| (it.component, &it.function)) {
-            Ok(at) => self.functions[at].count(&called, micros),
-            Err(at) if self.functions.len() < FUNCTIONS_COUNTED_MAX => {
-                let new = FunctionStatistics::new(called.component, function.into());
-                self.functions.insert_mut(at, new).count(&called, micros);
-            }
-            Err(_) => {}
+        if let Some(statistics) = self.statistics_of(called.component, function, false) {
+            statistics.count(&called, micros);
         }
         if called.log.is_empty() && !matches!(called.ended, CallEndKind::Faulted(_)) {
             return;
@@ -100,6 +93,43 @@ impl CallLog {
         *self.bytes_by_caller.entry(note.caller).or_default() += note.size();
         self.notes.push_back((request, note));
         while self.bytes > CALL_LOG_BYTES_MAX && self.evict().is_some() {}
+    }
+
+    /// Counts a query, with its queue time and duration in microseconds.
+    pub fn record_query(&mut self, function: &str, report: &CallReport, queued: u64, micros: u64) {
+        if let Some(statistics) = self.statistics_of(report.component, function, true) {
+            statistics.count(report, micros);
+            statistics.queue_micros.count(queued);
+        }
+    }
+
+    /// Records the queue time of a batch's calls.
+    pub fn record_queue_time(
+        &mut self,
+        component: ComponentHash,
+        function: &str,
+        micros: u64,
+        calls: usize,
+    ) {
+        if let Some(statistics) = self.statistics_of(component, function, false) {
+            (0..calls).for_each(|_| statistics.queue_micros.count(micros));
+        }
+    }
+
+    fn statistics_of(
+        &mut self,
+        component: ComponentHash,
+        function: &str,
+        is_query: bool,
+    ) -> Option<&mut FunctionStatistics> {
+        match self.functions.binary_search_by(|it| it.key().cmp(&(component, function, is_query))) {
+            Ok(at) => Some(&mut self.functions[at]),
+            Err(at) if self.functions.len() < FUNCTIONS_COUNTED_MAX => {
+                let empty = FunctionStatistics::new(component, function.into());
+                Some(self.functions.insert_mut(at, FunctionStatistics { is_query, ..empty }))
+            }
+            Err(_) => None,
+        }
     }
 
     /// Evicts the oldest record of the caller that uses the most space, so that a caller who floods
@@ -161,7 +191,7 @@ pub enum CallEndKind {
 
 impl CallEndKind {
     /// Classifies `end`; `None` if the call was not started.
-    pub(crate) fn of(end: &CallEnd) -> Option<CallEndKind> {
+    pub fn of(end: &CallEnd) -> Option<CallEndKind> {
         match end {
             CallEnd::Returned(_) => Some(CallEndKind::Returned),
             CallEnd::Aborted(_) => Some(CallEndKind::Aborted),

@@ -2,7 +2,7 @@
 //!
 //! Directives are written in a function's WIT doc comment. The build copies them to the custom
 //! section [`ROUTING_SECTION`], as lines such as `confirm @tag booking.flight`. Guarantees that an
-//! accepted tag is a string or an integer. Out of scope: enforcement (`aspen-functions`).
+//! accepted tag is a string, an integer or a UUID. Out of scope: enforcement (`aspen-functions`).
 
 use crate::function::signature::{FunctionSignature, Type};
 use crate::placement::{Routing, TagSource};
@@ -74,8 +74,8 @@ impl FunctionSignature {
             fields.iter().find(|field| field.name == name).map(|field| &field.ty)
         });
         let ty = ty.ok_or("@tag names a record field that does not exist")?;
-        if !matches!(ty, Type::String | S8 | U8 | S16 | U16 | S32 | U32 | S64 | U64) {
-            return Err("its @tag must be a string or an integer");
+        if !matches!(ty, Type::String | Type::Uuid | S8 | U8 | S16 | U16 | S32 | U32 | S64 | U64) {
+            return Err("its @tag must be a string, an integer or a UUID");
         }
         Ok(TagSource::Argument { index: index as u32, fields: names.map(Into::into).collect() })
     }

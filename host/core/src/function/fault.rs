@@ -120,7 +120,9 @@ impl fmt::Display for GuestFault {
             Self::OutOfBounds => write!(f, "access out of bounds"),
             Self::Arithmetic => write!(f, "arithmetic trap"),
             Self::BadIndirectCall => write!(f, "bad indirect call"),
-            Self::BadInterface => write!(f, "violated the component model ABI"),
+            Self::BadInterface => {
+                write!(f, "violated the component model ABI, or returned an invalid value")
+            }
             Self::TooManyWrites => {
                 write!(f, "wrote more than {TXN_OPS_MAX} keys or {TXN_BYTES_MAX} bytes")
             }

@@ -48,6 +48,8 @@ pub struct CallInput<'a> {
     pub principal: Option<&'a CallerPrincipal>,
     /// The settings with which the function runs.
     pub profile: ProfileId,
+    /// The alias's fuel limit, which replaces the profile's.
+    pub fuel_limit: Option<Fuel>,
 }
 
 /// The result of a call.

@@ -137,9 +137,32 @@ pub enum Type {
     Result(Option<Box<Type>>, Option<Box<Type>>),
     /// `flags { flag, ... }`
     Flags(Vec<String>),
+    /// `decimal` of `aspen:function/types`
+    Decimal,
+    /// `timestamp` of `aspen:function/types`
+    Timestamp,
+    /// `uuid` of `aspen:function/types`
+    Uuid,
 }
 
 impl Type {
+    /// Returns a record, or the type of `aspen:function/types` that has these fields.
+    pub fn record(fields: Vec<Field>) -> Type {
+        let mut known = [Type::Decimal, Type::Timestamp, Type::Uuid].into_iter();
+        known.find(|ty| ty.carrier().as_slice() == fields).unwrap_or(Type::Record(fields))
+    }
+
+    /// For a type of `aspen:function/types`, returns the only field of its WIT record.
+    pub fn carrier(&self) -> Option<Field> {
+        let (name, ty) = match self {
+            Type::Decimal => ("decimal-text", Type::String),
+            Type::Timestamp => ("unix-micros", Type::S64),
+            Type::Uuid => ("uuid-text", Type::String),
+            _ => return None,
+        };
+        Some(Field { name: name.into(), ty })
+    }
+
     /// True for `list<u8>`, whose values are stored as contiguous bytes.
     pub fn is_bytes(&self) -> bool {
         matches!(self, Type::List(element) if **element == Type::U8)
@@ -199,6 +222,9 @@ impl fmt::Display for Type {
             Type::F64 => f.write_str("f64"),
             Type::Char => f.write_str("char"),
             Type::String => f.write_str("string"),
+            Type::Decimal => f.write_str("decimal"),
+            Type::Timestamp => f.write_str("timestamp"),
+            Type::Uuid => f.write_str("uuid"),
             Type::List(element) => write!(f, "list<{element}>"),
             Type::Record(fields) => list(f, ("record { ", " }"), fields),
             Type::Tuple(parts) => list(f, ("tuple<", ">"), parts),

@@ -1,6 +1,6 @@
 //! [`FunctionStatistics`]: metrics for one function.
 //!
-//! Out of scope: queries, which bypass the log.
+//! A function's calls and its queries are counted separately.
 
 use std::mem::discriminant;
 
@@ -16,6 +16,8 @@ use crate::ids::ComponentHash;
 pub struct FunctionStatistics {
     pub component: ComponentHash,
     pub function: String,
+    /// True for queries and dry runs, which only one replica runs.
+    pub is_query: bool,
     /// Number of calls that returned successfully.
     pub returned: u64,
     /// Number of calls in which the function returned an error.
@@ -28,6 +30,10 @@ pub struct FunctionStatistics {
     /// The time taken to apply each call on the responding node, in microseconds. For a cross-shard
     /// call, this is the duration of the function's final run, measured on the node that ran it.
     pub micros: Histogram,
+    /// The time that each request waited on the node that received it, in microseconds: for the
+    /// scheduler and, unless it is a query, for the commit, locks and other calls. Timers and
+    /// cross-shard calls are not included.
+    pub queue_micros: Histogram,
 }
 
 impl FunctionStatistics {
@@ -35,7 +41,17 @@ impl FunctionStatistics {
     pub fn new(component: ComponentHash, function: String) -> Self {
         let fuel = Histogram::default();
         let micros = Histogram::default();
-        Self { component, function, returned: 0, aborted: 0, faulted: vec![], fuel, micros }
+        Self {
+            component,
+            function,
+            returned: 0,
+            aborted: 0,
+            faulted: vec![],
+            fuel,
+            micros,
+            is_query: false,
+            queue_micros: Histogram::default(),
+        }
     }
 
     pub(super) fn count(&mut self, called: &CallReport, micros: u64) {
@@ -66,6 +82,25 @@ impl FunctionStatistics {
         other.faulted.iter().for_each(|(fault, count)| self.count_fault(fault, *count));
         self.fuel.add(&other.fuel);
         self.micros.add(&other.micros);
+        self.queue_micros.add(&other.queue_micros);
+    }
+
+    /// Returns what identifies these metrics among those of a shard or a node.
+    pub fn key(&self) -> (ComponentHash, &str, bool) {
+        (self.component, &self.function, self.is_query)
+    }
+
+    /// Returns `call` or `query`.
+    pub fn kind(&self) -> &'static str {
+        if self.is_query { "query" } else { "call" }
+    }
+
+    /// Adds up the metrics that have the same [`Self::key`], and sorts them by it.
+    pub fn merge(all: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut all = Vec::from_iter(all);
+        all.sort_by(|a, b| a.key().cmp(&b.key()));
+        all.dedup_by(|next, sum| (next.key() == sum.key()).then(|| sum.add(next)).is_some());
+        all
     }
 
     /// Returns the total number of calls.

@@ -26,7 +26,7 @@ pub struct Routing {
 /// The origin of a call's tag.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TagSource {
-    /// A string or an integer in the arguments.
+    /// A string, an integer or a UUID in the arguments.
     Argument {
         /// The position of the argument.
         index: u32,
@@ -84,6 +84,7 @@ impl TagSource {
 fn text(val: &Val) -> Option<Cow<'_, str>> {
     let number: i128 = match *val {
         Val::String(ref text) => return Some(text.into()),
+        Val::Uuid(id) => return Some(id.to_string().into()),
         Val::S8(it) => it.into(),
         Val::U8(it) => it.into(),
         Val::S16(it) => it.into(),

@@ -62,15 +62,29 @@ pub fn is_change_marker(key: &[u8]) -> bool {
 
 /// Returns the tag of a table's row, with its braces.
 pub(crate) fn row_tag(key: &[u8]) -> Option<&[u8]> {
-    let rest = split_table_key(key)?.1.strip_prefix(ROWS).filter(|it| it.starts_with(b"{"))?;
+    let rest = split_table_key(key)?.1.strip_prefix(ROWS)?;
+    let rest = &rest[rest.iter().position(|byte| *byte == b'{')?..];
     Some(&rest[..=rest.iter().position(|byte| *byte == b'}')?])
 }
 
-/// Returns the rows with `tag` in the table that contains `key`, and the end of that table.
-pub(crate) fn rows_with_tag(key: &[u8], tag: &[u8]) -> Option<(KeyRange, Bytes)> {
+/// Returns the rows with `tag` in the table that contains `key`, and the end of that table. There
+/// are two ranges, in order, if the tag can be either an integer or a string.
+pub(crate) fn rows_with_tag(key: &[u8], tag: &[u8]) -> Option<(Vec<KeyRange>, Bytes)> {
     let (table, _) = split_table_key(key)?;
     let end = KeyRange::prefix([table, b"/"].concat()).end?;
-    Some((KeyRange::prefix([table, ROWS, tag].concat()), end))
+    let orders = integer_order(tag).into_iter().chain([vec![]]);
+    Some((orders.map(|order| KeyRange::prefix([table, ROWS, &order, tag].concat())).collect(), end))
+}
+
+/// Returns the bytes that precede an integer tag in a row's key; see `aspen_tables::layout`.
+fn integer_order(tag: &[u8]) -> Option<Vec<u8>> {
+    let number: i128 = str::from_utf8(tag.get(1..tag.len() - 1)?).ok()?.parse().ok()?;
+    let digits = u64::try_from(number.unsigned_abs()).ok()?.to_string();
+    let exponent = digits.len() as u8 - 1;
+    if number >= 0 {
+        return Some(vec![b'a' + exponent]);
+    }
+    Some([b'Z' - exponent].into_iter().chain(digits.bytes().map(|it| b'9' - it + b'0')).collect())
 }
 
 /// Splits a key after the name of its table.

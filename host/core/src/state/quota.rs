@@ -141,7 +141,10 @@ impl Quota {
             tables.start = [&first[..], &[0]].concat().into();
             let Some((rows, end)) = rows_with_tag(&first, tag) else { continue };
             tables.start = end;
-            if let Some(rows) = Some(remaining(rows)).filter(|it| continues && !it.is_empty()) {
+            for rows in rows.into_iter().map(remaining).filter(|it| !it.is_empty()) {
+                if !continues {
+                    break;
+                }
                 view.scan(&rows, false, &mut |key, record| {
                     continues = visit(key, Some(&record.value));
                     continues

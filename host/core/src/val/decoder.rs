@@ -3,14 +3,16 @@
 //! Guarantees that malicious input is rejected in bounded time and memory.
 
 use bytes::Bytes;
+use rust_decimal::Decimal;
 use snafu::{OptionExt, ensure};
+use uuid::Uuid;
 
 use crate::limits::{VAL_DEPTH_MAX, VAL_NODES_MAX, VALS_BYTES_MAX};
 use crate::val::error::{
     DeepSnafu, FORMAT, FormatSnafu, LargeSnafu, MalformedSnafu, ManySnafu, ShortSnafu,
     TrailingSnafu, ValError,
 };
-use crate::val::value::Val;
+use crate::val::value::{Val, timestamp};
 
 /// Decodes the bytes that [`crate::val::encode_vals`] wrote.
 pub fn decode_vals(bytes: &Bytes) -> Result<Vec<Val>, ValError> {
@@ -69,6 +71,14 @@ impl<'a> Decoder<'a> {
         let number = self.number()?;
         let number = (number >> 1) as i64 ^ -((number & 1) as i64);
         T::try_from(number).ok().context(MalformedSnafu)
+    }
+
+    fn decimal(&mut self) -> Result<Decimal, ValError> {
+        let head: u32 = self.unsigned()?;
+        let magnitude = i128::from(self.unsigned::<u32>()?) << 64 | i128::from(self.number()?);
+        ensure!(head & 1 == 0 || magnitude > 0, MalformedSnafu);
+        let mantissa = if head & 1 == 0 { magnitude } else { -magnitude };
+        Decimal::try_from_i128_with_scale(mantissa, head >> 1).ok().context(MalformedSnafu)
     }
 
     fn flag(&mut self) -> Result<bool, ValError> {
@@ -146,6 +156,9 @@ impl<'a> Decoder<'a> {
                 Val::Result(if ok { Ok(payload) } else { Err(payload) })
             }
             22 => Val::Flags((0..self.count()?).map(|_| self.text()).collect::<Result<_, _>>()?),
+            23 => Val::Decimal(self.decimal()?),
+            24 => Val::Timestamp(timestamp(self.signed()?).context(MalformedSnafu)?),
+            25 => Val::Uuid(Uuid::from_slice(self.take(16)?).ok().context(MalformedSnafu)?),
             _ => return MalformedSnafu.fail(),
         })
     }

@@ -4,8 +4,8 @@ use bytes::{BufMut, Bytes};
 use snafu::ensure;
 
 use crate::limits::{VAL_DEPTH_MAX, VAL_NODES_MAX, VALS_BYTES_MAX};
-use crate::val::error::{DeepSnafu, FORMAT, LargeSnafu, ManySnafu, ValError};
-use crate::val::value::Val;
+use crate::val::error::{DeepSnafu, FORMAT, LargeSnafu, ManySnafu, TimestampSnafu, ValError};
+use crate::val::value::{Val, timestamp};
 
 /// Encodes values: the arguments of a call, or its result.
 pub fn encode_vals(vals: &[Val]) -> Result<Bytes, ValError> {
@@ -134,6 +134,20 @@ impl Encoder {
                 self.maybe(payload, inner)?;
             }
             Val::Flags(flags) => self.names(22, flags)?,
+            Val::Decimal(number) => {
+                self.unsigned(
+                    23,
+                    u64::from(number.scale()) << 1 | u64::from(number.mantissa() < 0),
+                );
+                let magnitude = number.mantissa().unsigned_abs();
+                self.number((magnitude >> 64) as u64);
+                self.number(magnitude as u64);
+            }
+            Val::Timestamp(time) => {
+                ensure!(timestamp(time.timestamp_micros()) == Some(*time), TimestampSnafu);
+                self.signed(24, time.timestamp_micros());
+            }
+            Val::Uuid(id) => self.out.extend([25].iter().chain(id.as_bytes())),
         }
         Ok(())
     }

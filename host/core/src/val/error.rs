@@ -27,6 +27,9 @@ pub enum ValError {
     /// An unknown tag, an out-of-range number or an invalid character.
     #[snafu(display("values are malformed"))]
     Malformed,
+    /// A timestamp cannot be represented exactly.
+    #[snafu(display("a timestamp must be in whole microseconds and in the years 1 to 9999"))]
+    Timestamp,
     /// The value is nested too deeply.
     #[snafu(display("values are nested more than {VAL_DEPTH_MAX} levels deep"))]
     Deep,

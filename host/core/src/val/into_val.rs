@@ -6,6 +6,9 @@
 //! conversion (`aspen-client`).
 
 use bytes::Bytes;
+use chrono::{DateTime, Utc};
+use rust_decimal::Decimal;
+use uuid::Uuid;
 
 use crate::val::value::Val;
 
@@ -67,6 +70,9 @@ plain! {
     f32, F32, f32::to_bits;
     f64, F64, f64::to_bits;
     char, Char, char::from;
+    Decimal, Decimal, Decimal::from;
+    DateTime<Utc>, Timestamp, DateTime::from;
+    Uuid, Uuid, Uuid::from;
     String, String, String::from;
     &str, String, String::from;
     Bytes, Bytes, Bytes::from;

@@ -4,6 +4,9 @@
 //! [`crate::function::Type`].
 
 use bytes::Bytes;
+use chrono::{DateTime, Datelike, Utc};
+use rust_decimal::Decimal;
+use uuid::Uuid;
 
 /// A value. Floats are kept as their bits, so that equality and hashing are exact.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -52,4 +55,15 @@ pub enum Val {
     Result(Result<Option<Box<Val>>, Option<Box<Val>>>),
     /// `flags`: those that are set, in declared order
     Flags(Vec<String>),
+    /// `decimal`
+    Decimal(Decimal),
+    /// `timestamp`: whole microseconds in the years 1 to 9999
+    Timestamp(DateTime<Utc>),
+    /// `uuid`
+    Uuid(Uuid),
+}
+
+/// Returns the timestamp at this many microseconds since 1970, if it is in range.
+pub(super) fn timestamp(micros: i64) -> Option<DateTime<Utc>> {
+    DateTime::from_timestamp_micros(micros).filter(|time| (1..=9999).contains(&time.year()))
 }

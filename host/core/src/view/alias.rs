@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::access::Tenant;
-use crate::ids::{Caller, ComponentHash, Name, Owner, Timestamp};
+use crate::ids::{Caller, ComponentHash, Fuel, Name, Owner, Timestamp};
 use crate::key::Key;
 use crate::placement::tag;
 
@@ -21,6 +21,8 @@ pub struct Alias {
     /// tag. The hash is seeded with the alias name, so routing is deterministic. Repointing the
     /// alias removes the canary.
     pub canary: Option<Canary>,
+    /// The fuel limit per call that an administrator has set, which deployments keep.
+    pub fuel_limit: Option<Fuel>,
 }
 
 /// A second component that gets a share of an alias's calls.

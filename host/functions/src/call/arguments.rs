@@ -55,6 +55,7 @@ pub(super) fn value_fuel(val: &Val) -> u64 {
         Val::Record(fields) => fields.iter().map(|(_, val)| value_fuel(val)).sum(),
         Val::Variant(_, Some(val)) | Val::Option(Some(val)) => value_fuel(val),
         Val::Result(Ok(Some(val)) | Err(Some(val))) => value_fuel(val),
+        Val::Decimal(_) | Val::Timestamp(_) | Val::Uuid(_) => VALUE_FUEL,
         _ => 0,
     };
     VALUE_FUEL + inside

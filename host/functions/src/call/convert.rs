@@ -5,6 +5,7 @@
 
 use aspen_core::function::Type;
 use aspen_core::val::Val;
+use aspen_tables::scalar;
 use bytes::Bytes;
 use wasmtime::component::Val as GuestVal;
 
@@ -14,7 +15,11 @@ const NAN_64: u64 = 0x7ff8_0000_0000_0000;
 /// Converts a value for the guest; returns `None` on a type mismatch.
 pub(super) fn lower(val: Val, ty: &Type) -> Option<GuestVal> {
     let boxed = |val: Val, ty: &Type| lower(val, ty).map(Box::new);
+    let wrap = |val| Some(GuestVal::Record(vec![(ty.carrier()?.name, val)]));
     Some(match (val, ty) {
+        (Val::Decimal(number), Type::Decimal) => wrap(GuestVal::String(number.to_string()))?,
+        (Val::Timestamp(time), Type::Timestamp) => wrap(GuestVal::S64(time.timestamp_micros()))?,
+        (Val::Uuid(id), Type::Uuid) => wrap(GuestVal::String(id.to_string()))?,
         (Val::Bool(truth), Type::Bool) => GuestVal::Bool(truth),
         (Val::S8(number), Type::S8) => GuestVal::S8(number),
         (Val::U8(number), Type::U8) => GuestVal::U8(number),
@@ -80,7 +85,7 @@ fn maybe(val: Option<Box<Val>>, ty: Option<&Type>) -> Option<Option<Box<GuestVal
     }
 }
 
-/// Converts a value for the log; returns `None` for an unsupported type.
+/// Converts a value for the log; returns `None` for an invalid decimal, timestamp or UUID.
 pub(super) fn lift(val: GuestVal, ty: &Type) -> Option<Val> {
     let boxed = |val: Option<Box<GuestVal>>, ty: Option<&Type>| match (val, ty) {
         (None, None) => Some(None),
@@ -117,6 +122,12 @@ pub(super) fn lift(val: GuestVal, ty: &Type) -> Option<Val> {
             let fields = fields.map(|((name, val), field)| Some((name, lift(val, &field.ty)?)));
             Val::Record(fields.collect::<Option<_>>()?)
         }
+        (GuestVal::Record(mut fields), _) => match (fields.pop()?.1, ty) {
+            (GuestVal::String(text), Type::Decimal) => scalar::parse_decimal(&text).ok()?.into(),
+            (GuestVal::S64(micros), Type::Timestamp) => scalar::from_micros(micros)?.into(),
+            (GuestVal::String(text), Type::Uuid) => scalar::parse_uuid(&text).ok()?.into(),
+            _ => return None,
+        },
         (GuestVal::Tuple(vals), Type::Tuple(types)) => {
             let vals = vals.into_iter().zip(types).map(|(val, ty)| lift(val, ty));
             Val::Tuple(vals.collect::<Option<_>>()?)

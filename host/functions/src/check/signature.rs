@@ -77,7 +77,7 @@ impl Reader<'_> {
             ComponentDefinedType::List { element, .. } => Type::List(self.boxed(element, depth)?),
             ComponentDefinedType::Record(record) => {
                 let fields = record.fields.iter().map(|(name, ty)| self.field(name, ty, depth));
-                Type::Record(fields.collect::<Read<_>>()?)
+                Type::record(fields.collect::<Read<_>>()?)
             }
             ComponentDefinedType::Tuple(tuple) => {
                 let parts = tuple.types.iter().map(|ty| self.value(ty, depth));

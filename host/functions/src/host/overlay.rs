@@ -46,6 +46,14 @@ impl Overlay {
         }
     }
 
+    /// Like [`Self::get`], without the versions, for which a written key would be read again.
+    pub(super) fn value(&self, view: &dyn View, key: &Key) -> Result<Option<Value>, HostError> {
+        match self.writes.get(key) {
+            None => Ok(view.get(key)?.map(|record| record.value)),
+            Some(value) => Ok(value.clone()),
+        }
+    }
+
     /// Returns the record that results from writing `value` over the stored record `before`.
     pub(super) fn record(&self, before: Option<&Record>, value: &Value) -> Record {
         Record::written(before, value.clone(), self.revision, LeaseId::NONE)

@@ -17,7 +17,6 @@ use aspen_tables::guest::{self, Operation};
 use aspen_tables::layout::Cell;
 use aspen_tables::limits::{PAGE_ROWS_MAX, ROW_BYTES_MAX, ROW_KEY_BYTES_MAX};
 use aspen_tables::store::{CallStore, Page, Store};
-use aspen_tables::value::count_values;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{ComponentType, Lift, Lower, WasmList, WasmStr};
 
@@ -26,7 +25,8 @@ use super::call_stop::CallStop;
 use super::declared_table::DeclaredTable;
 use super::scan::scan;
 use crate::profile::prices::{
-    BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, SCHEMA_BYTE_FUEL, TABLE_VALUE_FUEL,
+    BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, SCHEMA_BYTE_FUEL, TABLE_FIELD_FUEL,
+    TABLE_VALUE_FUEL,
 };
 
 const _: () = assert!(ROW_KEY_BYTES_MAX == KEY_BYTES_MAX && PAGE_ROWS_MAX == SCAN_ENTRIES_MAX);
@@ -54,7 +54,8 @@ operations!(
     Delete = "delete",
     Scan = "scan",
     Total = "total",
-    NextId = "next-id"
+    NextId = "next-id",
+    GetMany = "get-many"
 );
 
 #[derive(ComponentType, Lower)]
@@ -74,7 +75,6 @@ pub(super) fn execute(
 ) -> wasmtime::Result<(Result<Vec<u8>, GuestError>,)> {
     let mut fuel = Meter(ctx.get_fuel()?);
     fuel.charge(HOST_CALL_FUEL, input.len())?;
-    fuel.charge_values(input.as_le_slice(&ctx))?;
     let name = name.to_str(&ctx)?;
     let tables = ctx.data().tables.clone().unwrap_or_default();
     let Some(position) = tables.iter().position(|table| table.schema.name == name) else {
@@ -104,10 +104,7 @@ fn deliver(
     fuel: &mut Meter,
 ) -> Result<Result<Vec<u8>, GuestError>, CallStop> {
     match result {
-        Ok(output) => {
-            fuel.charge(0, output.len())?;
-            fuel.charge_values(&output).map(|()| Ok(output))
-        }
+        Ok(output) => fuel.charge(0, output.len()).map(|()| Ok(output)),
         Err(CallStop::Table(error)) => {
             let variant = match error.kind() {
                 TableErrorKind::Invalid => GuestError::Invalid,
@@ -131,10 +128,6 @@ impl Meter {
         self.0 =
             self.0.checked_sub(fuel + BYTE_FUEL * bytes as u64).ok_or(GuestFault::OutOfFuel)?;
         Ok(())
-    }
-
-    fn charge_values(&mut self, encoded: &[u8]) -> Result<(), CallStop> {
-        self.charge(TABLE_VALUE_FUEL * count_values(encoded) as u64, 0)
     }
 }
 
@@ -178,10 +171,9 @@ impl Store for Access<'_> {
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, CallStop> {
         self.fuel.charge(HOST_CALL_FUEL, key.len())?;
-        let record = self.call.overlay.get(self.call.view(), &self.call.key(key)?)?;
-        let Some(value) = record.as_ref().map(|it| it.value.as_bytes()) else { return Ok(None) };
-        self.fuel.charge(0, value.len())?;
-        self.fuel.charge_values(value).map(|()| Some(value.to_vec()))
+        let value = self.call.overlay.value(self.call.view(), &self.call.key(key)?)?;
+        let Some(value) = value.as_ref().map(Value::as_bytes) else { return Ok(None) };
+        self.fuel.charge(0, value.len()).map(|()| Some(value.to_vec()))
     }
 
     fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), CallStop> {
@@ -213,10 +205,12 @@ impl Store for Access<'_> {
 impl CallStore for Access<'_> {
     fn descriptor(&mut self, key: &[u8]) -> Result<Arc<Descriptor>, CallStop> {
         let table = self.read_descriptor(self.shard(key))?;
-        // This runs once per row. It covers defaults and the keys of unchanged index entries.
-        let indexed = table.indexes.iter().map(|it| it.index.fields.len() + table.key.len());
-        let values = table.fields.len() + 2 * indexed.sum::<usize>();
-        self.fuel.charge(TABLE_VALUE_FUEL * values as u64, 0).map(|()| table)
+        // This runs once per row.
+        self.fuel.charge(TABLE_FIELD_FUEL * table.fields.len() as u64, 0).map(|()| table)
+    }
+
+    fn charge(&mut self, values: usize) -> Result<(), CallStop> {
+        self.fuel.charge(TABLE_VALUE_FUEL * values as u64, 0)
     }
 
     fn scan(
@@ -230,11 +224,8 @@ impl CallStore for Access<'_> {
         self.call.check_range(&range)?;
         let mut pay = |bytes| self.fuel.charge(SCAN_ENTRY_FUEL, bytes);
         let page = scan(&self.call.overlay, self.call.view(), &range, reverse, limit, &mut pay)?;
-        let mut items = Vec::with_capacity(page.items.len());
-        for (key, record) in page.items {
-            self.fuel.charge_values(record.value.as_bytes())?;
-            items.push((key, record.value.as_bytes().to_vec()));
-        }
+        let items =
+            page.items.into_iter().map(|(key, it)| (key, it.value.as_bytes().to_vec())).collect();
         Ok(Page { items, more: page.more })
     }
 }

@@ -12,6 +12,7 @@ use aspen_core::limits::NAME_BYTES_MAX;
 use aspen_core::placement::tag;
 use aspen_core::val::{Val, encode_vals};
 use aspen_tables::cbor::token::{PREFIX, Token};
+use aspen_tables::scalar::{self as exact, Decimal};
 use bytes::Bytes;
 
 use super::call_stop::CallStop;
@@ -90,6 +91,14 @@ impl<'a> Reader<'a> {
         let whole = self.input;
         Some(match (ty, self.token()?) {
             (Type::Option(_), Token::Null) => Val::Option(None),
+            // An option of an option is written as a case, because null would be ambiguous.
+            (Type::Option(ty), token @ Token::Map(_))
+                if matches!(**ty, Type::Option(_))
+                    && let Some((_, payload)) =
+                        self.case(&[("none", None), ("some", Some(ty))], token) =>
+            {
+                Val::Option(payload)
+            }
             (Type::Option(ty), _) => {
                 self.input = whole;
                 Val::Option(Some(Box::new(self.val(ty)?)))
@@ -101,6 +110,18 @@ impl<'a> Reader<'a> {
             }
             (Type::List(ty), Token::Array(count)) => {
                 Val::List((0..count).map(|_| self.val(ty)).collect::<Option<_>>()?)
+            }
+            (Type::List(ty), Token::Map(count))
+                if let Type::Tuple(pair) = &**ty
+                    && pair.len() == 2 =>
+            {
+                let entry = |_| Some(Val::Tuple(vec![self.val(&pair[0])?, self.val(&pair[1])?]));
+                Val::List((0..count).map(entry).collect::<Option<_>>()?)
+            }
+            // The record of `aspen:function/types`, as hand-written bindings pass it.
+            (_, Token::Map(1)) if ty.carrier().is_some() => {
+                self.text()?;
+                scalar(ty, self.token()?)?
             }
             (Type::Tuple(types), Token::Array(count)) if count == types.len() => {
                 Val::Tuple(types.iter().map(|ty| self.val(ty)).collect::<Option<_>>()?)
@@ -216,12 +237,19 @@ fn letters(name: &str) -> impl Iterator<Item = u8> {
 fn scalar(ty: &Type, token: Token<'_>) -> Option<Val> {
     let float = || match token {
         Token::Float(number) => Some(number),
-        _ => integer::<i32>(token).map(f64::from),
+        _ => token.to_integer().filter(|it| *it as f64 as i128 == *it).map(|it| it as f64),
     };
     Some(match (ty, token) {
         (Type::Bool, Token::Bool(truth)) => Val::Bool(truth),
         (Type::String, Token::Text(text)) => Val::String(text.into()),
         (Type::Char, Token::Text(text)) => Val::Char(text.parse().ok()?),
+        (Type::Decimal, Token::Text(text)) => exact::parse_decimal(text).ok()?.into(),
+        (Type::Decimal, _) => {
+            Decimal::try_from_i128_with_scale(token.to_integer()?, 0).ok()?.into()
+        }
+        (Type::Timestamp, Token::Text(text)) => exact::parse_timestamp(text).ok()?.into(),
+        (Type::Timestamp, _) => exact::from_micros(token.to_integer()?.try_into().ok()?)?.into(),
+        (Type::Uuid, Token::Text(text)) => exact::parse_uuid(text).ok()?.into(),
         (Type::S8, _) => Val::S8(integer(token)?),
         (Type::U8, _) => Val::U8(integer(token)?),
         (Type::S16, _) => Val::S16(integer(token)?),
@@ -306,6 +334,36 @@ mod tests {
             Val::Flags(vec!["b".into()]),
             &[&[Unsigned(2)], &[Map(2), Text("a"), Bool(false), Text("b"), Bool(true)]],
             &[&[Unsigned(4)]],
+        );
+        check(
+            Type::F64,
+            Val::from(2e12),
+            &[&[Unsigned(2_000_000_000_000)]],
+            &[&[Unsigned((1 << 53) + 1)]],
+        );
+        check(
+            Type::List(Type::Tuple(vec![Type::String, Type::U8]).into()),
+            vec![("tea", 7_u8)].into(),
+            &[&[Map(1), Text("tea"), seven], &[Array(1), Array(2), Text("tea"), seven]],
+            &[&[Map(1), seven, seven]],
+        );
+        check(
+            Type::Option(Type::Option(Type::U8.into()).into()),
+            Some(None::<u8>).into(),
+            &[&[Map(1), Text("Some"), Null], &[Map(1), Text("tag"), Text("some")]],
+            &[&[Text("some")]],
+        );
+        check(
+            Type::Decimal,
+            Decimal::from(7).into(),
+            &[&[Text("7.0")], &[seven]],
+            &[&[Float(7.0)]],
+        );
+        check(
+            Type::Timestamp,
+            exact::from_micros(7).unwrap().into(),
+            &[&[Text("1970-01-01T00:00:00.000007Z")], &[seven]],
+            &[&[Float(7.0)], &[Text("1970-01-01T00:00:00.0000071Z")]],
         );
         let ambiguous = Type::Enum(vec!["a-b".into(), "ab".into()]);
         check(ambiguous, Val::Enum("ab".into()), &[&[Text("ab")]], &[&[Text("AB")]]);

@@ -146,10 +146,10 @@ pub(super) fn operator_cost() -> OperatorCost {
     macro_rules! set {
         ($fuel:literal: $($operator:ident)*) => { $( cost.$operator = $fuel; )* };
     }
-    set!(160: I32Load I64Load F32Load F64Load I32Load8S I32Load8U I32Load16S I32Load16U);
-    set!(160: I64Load8S I64Load8U I64Load16S I64Load16U I64Load32S I64Load32U);
-    set!(48: I32Store I64Store F32Store F64Store I32Store8 I32Store16);
-    set!(48: I64Store8 I64Store16 I64Store32);
+    set!(32: I32Load I64Load F32Load F64Load I32Load8S I32Load8U I32Load16S I32Load16U);
+    set!(32: I64Load8S I64Load8U I64Load16S I64Load16U I64Load32S I64Load32U);
+    set!(10: I32Store I64Store F32Store F64Store I32Store8 I32Store16);
+    set!(10: I64Store8 I64Store16 I64Store32);
     set!(2: Br BrIf BrTable);
     set!(3: I32TruncF32S I32TruncF32U I32TruncF64S I32TruncF64U I64TruncF32S I64TruncF32U);
     set!(3: I64TruncF64S I64TruncF64U I32TruncSatF32S I32TruncSatF32U I32TruncSatF64S);

@@ -31,12 +31,16 @@ pub const SCAN_FUEL: u64 = 3_000;
 /// Fuel charged per key visited by a scan.
 pub const SCAN_ENTRY_FUEL: u64 = 1_500;
 
-/// Fuel charged per value that a table operation decodes or encodes.
+/// Fuel charged per value that a table operation decodes: in keys, in index entries, and in rows
+/// that a function does not write in the stored encoding.
 pub const TABLE_VALUE_FUEL: u64 = 200;
+
+/// Fuel charged per field of each row that a table operation checks.
+pub const TABLE_FIELD_FUEL: u64 = 40;
 
 /// Fuel charged per byte of a table's registered schema, once per call and shard. The charge covers
 /// parsing, and does not depend on whether this replica has the result cached.
-pub const SCHEMA_BYTE_FUEL: u64 = 32;
+pub const SCHEMA_BYTE_FUEL: u64 = 16;
 
 /// The amount of memory that a call may use without being charged fuel. This is twice the initial
 /// memory of a Rust function.

@@ -65,6 +65,7 @@ pub fn add(cases: &mut Vec<Case>) {
     let scan = |index, lower| vec![index, tag(), lower, Null, false.into(), 2.into(), Null];
     for (name, operation, input) in [
         ("get", Get, key(1)),
+        ("get many", Operation::GetMany, vec![List(vec![List(key(1)), List(key(9))]), Null]),
         ("get absent", Get, key(9)),
         ("insert", Insert, row(9, f64::NAN)),
         ("insert duplicate key", Insert, row(1, 9.0)),

@@ -124,6 +124,7 @@ impl Shard {
             caller: Caller::LOCAL,
             principal: None,
             profile: aspen_core::ids::ProfileId::FIRST,
+            fuel_limit: None,
         };
         // Borrow the concrete model, which is Sync, because `dyn View` is not guaranteed to be.
         let (functions, model) = (&self.functions, &self.model);

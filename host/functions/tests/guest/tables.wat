@@ -4,7 +4,7 @@
         (export "delete" (func (param "key" (list u8)) (result bool)))
         (export "put" (func (param "key" (list u8)) (param "value" (list u8))))))
     (import "aspen:function/tables@0.1.0" (instance $tables
-        (type $o (enum "get" "insert" "update" "upsert" "delete" "scan" "total" "next-id"))
+        (type $o (enum "get" "insert" "update" "upsert" "delete" "scan" "total" "next-id" "get-many"))
         (export "operation" (type $operation (eq $o)))
         (type $e (variant
             (case "invalid" string) (case "duplicate" string) (case "not-found" string)))

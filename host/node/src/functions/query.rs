@@ -10,7 +10,7 @@ use std::sync::Arc;
 use aspen_core::apply::Context;
 use aspen_core::entry::{Outcome, QueryReply};
 use aspen_core::function::{Call, Functions};
-use aspen_core::ids::{Caller, Fuel, Owner, ProfileId, ShardId, Timestamp};
+use aspen_core::ids::{Caller, Owner, ProfileId, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
 use aspen_core::state::{Header, Resident, TimerId};
 use aspen_core::two_phase::Locks;
@@ -25,7 +25,7 @@ use crate::access::Sender;
 use crate::cross_shard::wait_for;
 use crate::functions::cross_shard_query::query_cross_shard;
 use crate::functions::dependencies::{Dependencies, Tracker};
-use crate::functions::runner::{FunctionRunner, run_in_background};
+use crate::functions::runner::{FunctionRunner, Reporter, run_in_background};
 use crate::limits::LOCKED_WAIT;
 use crate::reads::{historical, reserve_view};
 use crate::replica::{Replica, failed};
@@ -139,15 +139,13 @@ impl QueryRun {
         let reader = replica.reader.clone();
         let here = self.clone();
         let none = Locks::default();
-        let work = move || {
-            let queried = reader.read(|view, header| match header.prepared {
-                0 => here.on(view, &none, header).map(Some),
+        let work = move |functions: &dyn Functions| {
+            reader.read(|view, header| match header.prepared {
+                0 => here.on(functions, view, &none, header).map(Some),
                 _ => Ok(None),
-            });
-            let fuel = queried.as_ref().ok().and_then(|queried| queried.as_ref()?.outcome.fuel());
-            (queried, fuel)
+            })
         };
-        self.run(runner, replica.id, work).await
+        self.run(runner, replica, work).await
     }
 
     /// Runs the function on a pinned view. Locks are kept in memory outside the view, so the view
@@ -182,30 +180,42 @@ impl QueryRun {
         locks: Locks,
     ) -> Result<QueryReply, ErrorReply> {
         let here = self.clone();
-        let work = move || {
-            let queried = view.read(|view, header| here.on(view, &locks, header));
-            let fuel = queried.as_ref().ok().and_then(|queried| queried.outcome.fuel());
-            (queried, fuel)
+        let work = move |functions: &dyn Functions| {
+            view.read(|view, header| here.on(functions, view, &locks, header))
         };
-        self.run(runner, replica.id, work).await
+        self.run(runner, replica, work).await
     }
 
     async fn run<T: Send + 'static>(
         &self,
         runner: &FunctionRunner,
-        shard: ShardId,
-        work: impl FnOnce() -> (Result<T, HostError>, Option<Fuel>) + Send + 'static,
+        replica: &Replica,
+        work: impl FnOnce(&dyn Functions) -> Result<T, HostError> + Send + 'static,
     ) -> Result<T, ErrorReply> {
         let caller = self.context.caller;
-        let ran = run_in_background(runner, caller, shard, &self.call, work).await?;
+        let (ran, measured) = run_in_background(
+            runner,
+            Reporter::new(self.functions.clone(), None),
+            caller,
+            &self.call,
+            work,
+        )
+        .await?;
+        measured.record_query(replica, &self.call.function);
         ran.map_err(failed)
     }
 
-    fn on(&self, view: &dyn View, locks: &Locks, header: Header) -> Result<QueryReply, HostError> {
+    fn on(
+        &self,
+        functions: &dyn Functions,
+        view: &dyn View,
+        locks: &Locks,
+        header: Header,
+    ) -> Result<QueryReply, HostError> {
         let time = header.clock.max(self.context.time);
         let context =
             Context { time, profile: header.profile, router: header.router, ..self.context };
-        aspen_core::apply::query(view, locks, &header, &*self.functions, &context, &self.call)
+        aspen_core::apply::query(view, locks, &header, functions, &context, &self.call)
     }
 }
 

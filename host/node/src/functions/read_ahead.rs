@@ -10,7 +10,7 @@ use std::time::Duration;
 use aspen_core::apply::{ReadTrace, Resolved, call_in_scope, resolve};
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::cross_shard::{Need, ReadAhead};
-use aspen_core::function::{Call, CallInput, CallResult};
+use aspen_core::function::{Call, CallInput, CallResult, Functions};
 use aspen_core::ids::{Caller, ComponentHash, Revision, ShardId, Timestamp, Version};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::TXN_SHARDS_MAX;
@@ -22,9 +22,8 @@ use aspen_protocol::request::Get;
 use aspen_protocol::{Consistency, ErrorReply, Response, ScanRequest, TypedRequest, Validated};
 use bytes::Bytes;
 use futures::future::try_join_all;
-use tokio::time::Instant;
 
-use crate::functions::runner::{FunctionRunner, run_in_background};
+use crate::functions::runner::{FunctionRunner, Reporter, run_in_background};
 use crate::limits::PREPARE_WAIT;
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::reads::{Snapshot, no_response};
@@ -92,12 +91,12 @@ pub async fn run(
     let source = Source { node, snapshot };
     // This loop terminates: each round adds a read, and `ReadAhead` limits the read count.
     loop {
-        let functions = node.functions().clone();
+        let functions = Reporter::new(node.functions().clone(), None);
         let own = call.clone();
         let time = clock.time;
         let resolved = resolved.clone();
         let router = node.router();
-        let work = move || {
+        let work = move |functions: &dyn Functions| {
             let input = CallInput {
                 component,
                 function: &own.function,
@@ -111,20 +110,23 @@ pub async fn run(
                 caller,
                 principal: own.scope.principal.as_deref(),
                 profile: header.profile,
+                fuel_limit: resolved.fuel_limit,
             };
-            let started = Instant::now();
             let view = ReadTrace::new(&known);
-            let result = call_in_scope(&*functions, &view, &input, &own, resolved.deployer(&own));
-            let fuel = result.as_ref().ok().map(|result| result.fuel);
-            ((result, started.elapsed(), view.into_reads(), known), fuel)
+            let result = call_in_scope(functions, &view, &input, &own, resolved.deployer(&own));
+            (result, view.into_reads(), known)
         };
-        let (result, took, trace, back) =
-            run_in_background(runner, caller, replica.id, call, work).await?;
+        let ((result, trace, back), measured) =
+            run_in_background(runner, functions, caller, call, work).await?;
         known = back;
         let fetched = match known.need() {
             None => {
                 let result = result.map_err(failed)?;
                 let reads = known.reads();
+                if snapshot.is_some() {
+                    measured.record_query(replica, &call.function);
+                }
+                let took = measured.took;
                 return Ok(CompleteRun { component, result, took, reads, trace });
             }
             Some(Need::Keys(keys)) => read_keys(source, &mut known, &mut clock, keys).await,

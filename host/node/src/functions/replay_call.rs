@@ -6,7 +6,7 @@
 
 use aspen_core::apply::Context;
 use aspen_core::change::{Cause, ChangeSet};
-use aspen_core::function::{Call, CallScope};
+use aspen_core::function::{Call, CallScope, Functions};
 use aspen_core::ids::{ComponentRef, Owner, Revision};
 use aspen_core::key::KeyRange;
 use aspen_core::two_phase::Locks;
@@ -18,7 +18,7 @@ use aspen_store::Runtime;
 use openraft::async_runtime::AsyncRuntime;
 
 use crate::access::Sender;
-use crate::functions::runner::{FunctionRunner, run_in_background};
+use crate::functions::runner::{FunctionRunner, Reporter, run_in_background};
 use crate::reads::{historical, reserve_view};
 use crate::replica::{Replica, failed};
 use crate::replication::local_leader;
@@ -57,23 +57,24 @@ pub async fn replay_call(
     };
     let was = call(old);
     let now = call(component);
-    let functions = node.functions().clone();
+    // The change log does not record the alias, whose fuel limit the call may have needed.
+    let aliases = replica.reader.read(|view, _| view.components().aliases()).map_err(failed)?;
+    let limits = aliases.iter().filter(|(_, it)| it.mentions(&old)).map(|(_, it)| it.fuel_limit);
+    let functions = Reporter::new(node.functions().clone(), limits.max().flatten());
     // Charge the time to the requesting client, not the original caller.
     let admitted = now.clone();
     let asker = sender.caller();
-    let work = move || {
+    let work = move |functions: &dyn Functions| {
         let run = |call: &Call| {
             view.read(|view, header| {
                 let none = Locks::default();
-                aspen_core::apply::query(view, &none, &header, &*functions, &context, call)
+                aspen_core::apply::query(view, &none, &header, functions, &context, call)
             })
         };
-        let ran = run(&was).and_then(|was| Ok((was, run(&now)?)));
-        let fuel = ran.as_ref().ok().and_then(|(_, now)| now.outcome.fuel());
-        (ran, fuel)
+        run(&was).and_then(|was| Ok((was, run(&now)?)))
     };
     let (was, now) =
-        run_in_background(runner, asker, shard, &admitted, work).await?.map_err(failed)?;
+        run_in_background(runner, functions, asker, &admitted, work).await?.0.map_err(failed)?;
     Ok(Box::new(ReplayedCall { was, now }))
 }
 

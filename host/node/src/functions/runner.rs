@@ -1,57 +1,129 @@
 //! Runs functions outside apply, on background threads with a sufficiently large stack.
 //!
-//! Guarantees that these functions delay only each other, and that heavy ones are subject to
-//! admission control.
+//! Guarantees that these functions delay only each other, and that they share the threads fairly.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use aspen_core::function::Call;
-use aspen_core::ids::{Caller, Fuel, ShardId};
+use aspen_core::function::{
+    Call, CallEndKind, CallInput, CallReport, CallResult, Functions, Manifest,
+};
+use aspen_core::ids::{Caller, ComponentHash, Fuel, ProfileId};
+use aspen_core::sync::Mutex;
+use aspen_core::view::{HostError, View};
 use aspen_net::PeerId;
 use aspen_protocol::ErrorReply;
 use aspen_store::Pool;
+use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::access::AccessControl;
-use crate::functions::admission::{AdmissionControl, Executor};
+use crate::functions::scheduler::{Executor, Scheduler};
+use crate::replica::Replica;
 use crate::replication::LocalNode;
 
 /// Everything needed to authorize, admit and run a function call.
 pub struct FunctionRunner {
     pub node: Arc<LocalNode>,
     pub access: Arc<AccessControl>,
-    pub admission: Arc<AdmissionControl>,
+    pub scheduler: Arc<Scheduler>,
+}
+
+/// The measurements of one run on a background thread.
+pub struct Measured {
+    /// `None` if the function did not run to its end.
+    report: Option<CallReport>,
+    queued: Duration,
+    pub took: Duration,
+}
+
+/// A runtime that keeps a report of its last call.
+pub struct Reporter {
+    functions: Arc<dyn Functions>,
+    fuel_limit: Option<Fuel>,
+    report: Mutex<Option<CallReport>>,
 }
 
 /// Runs `work` on a thread with a stack sized for functions, or as a task in the simulator. `work`
-/// executes `call` for a key in `shard` and returns the result and the fuel used.
+/// executes `call` with `reporter`.
 pub async fn run_in_background<T: Send + 'static>(
     runner: &FunctionRunner,
+    reporter: Reporter,
     caller: Caller,
-    shard: ShardId,
     call: &Call,
-    work: impl FnOnce() -> (T, Option<Fuel>) + Send + 'static,
-) -> Result<T, ErrorReply> {
+    work: impl FnOnce(&dyn Functions) -> T + Send + 'static,
+) -> Result<(T, Measured), ErrorReply> {
     let failed = |reason: String| ErrorReply::Failed { reason };
-    let admission = &runner.admission;
-    let executor = Executor::background(shard);
+    let arrived = Instant::now();
+    let scheduler = runner.scheduler.clone();
     let owner = runner.access.grants.owner(PeerId::from_bytes(*caller.as_bytes()));
-    let pass = admission.admit(caller, owner, executor, call).await?;
-    let admission = admission.clone();
+    let estimate = scheduler.estimate(owner, call);
+    let permit = scheduler.admit(owner, Executor::Background, &[estimate]).await?;
     let call = call.clone();
     let (sender, done) = oneshot::channel();
     let job = async move {
         let started = Instant::now();
-        let (result, fuel) = work();
-        admission.record_run(executor, &call, started.elapsed(), fuel);
-        drop(pass);
+        let result = work(&reporter);
+        let report = reporter.report.lock().take();
+        let took = started.elapsed();
+        scheduler.record_run(owner, &call, took, report.as_ref());
+        drop(permit);
         // The receiver may have been dropped.
-        let _: Result<(), T> = sender.send(result);
+        drop(sender.send((result, Measured { report, queued: started - arrived, took })));
     };
     let worker = Pool::Background.spawn(job);
     let worker = worker.map_err(|error| failed(format!("cannot start a thread: {error}")))?;
     let done = done.await;
     worker.join().await;
     done.map_err(|_| failed("panic while running a function".into()))
+}
+
+impl Measured {
+    /// Adds the run to a replica's metrics as a query.
+    pub fn record_query(&self, replica: &Replica, function: &str) {
+        let Some(report) = &self.report else { return };
+        let queued = self.queued.as_micros() as u64;
+        let took = self.took.as_micros() as u64;
+        replica.reader.record_calls(|log| log.record_query(function, report, queued, took));
+    }
+}
+
+impl Reporter {
+    /// Wraps a runtime. `fuel_limit` applies to calls that have no limit from an alias.
+    pub fn new(functions: Arc<dyn Functions>, fuel_limit: Option<Fuel>) -> Self {
+        Self { functions, fuel_limit, report: Mutex::default() }
+    }
+}
+
+impl Functions for Reporter {
+    fn call(&self, view: &dyn View, input: &CallInput<'_>) -> Result<CallResult, HostError> {
+        let result = self.functions.call(
+            view,
+            &CallInput { fuel_limit: input.fuel_limit.or(self.fuel_limit), ..*input },
+        )?;
+        *self.report.lock() = CallEndKind::of(&result.end).map(|ended| CallReport {
+            component: input.component,
+            ended,
+            fuel: result.fuel,
+            log: vec![],
+            timer: None,
+        });
+        Ok(result)
+    }
+
+    fn manifest(
+        &self,
+        view: &dyn View,
+        component: &ComponentHash,
+    ) -> Result<Option<Arc<Manifest>>, HostError> {
+        self.functions.manifest(view, component)
+    }
+
+    fn runs(&self, profile: ProfileId) -> bool {
+        self.functions.runs(profile)
+    }
+
+    fn prepare(&self, component: &ComponentHash, bytes: &Bytes) {
+        self.functions.prepare(component, bytes);
+    }
 }

@@ -24,8 +24,8 @@ use tokio::time::Instant;
 
 use crate::access::{self, KnownClient, Meter, budgets};
 use crate::cross_shard::wait_for;
-use crate::functions::admission::Executor;
 use crate::functions::runner::FunctionRunner;
+use crate::functions::scheduler::Executor;
 use crate::limits::{
     EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LOCKED_WAIT, TIMER_BATCH_BYTES, TIMER_BATCH_MAX,
     TIMER_LOOKAHEAD_MS, TIMER_REWIND_INTERVAL,
@@ -149,7 +149,7 @@ async fn drain(
     replica: &Replica,
     progress: &mut Progress,
 ) -> Option<()> {
-    // Batches start small, so that admission control learns what a function costs.
+    // Batches start small, so that the scheduler learns what a function costs.
     let mut sizes: BTreeMap<Owner, usize> = BTreeMap::new();
     loop {
         let runner =
@@ -174,7 +174,7 @@ async fn drain(
     }
 }
 
-/// Proposes as many of `due` as budgets and admission control allow, and returns their number.
+/// Proposes as many of `due` as budgets and the scheduler allow, and returns their number.
 async fn fire(
     runner: &FunctionRunner,
     replica: &Replica,
@@ -184,8 +184,8 @@ async fn fire(
     access::ensure_current(&runner.access).await.ok()?;
     let mut entries = EntryBatch::default();
     let mut paying = vec![];
-    let mut pass = None;
-    let executor = Executor::apply(replica.id);
+    let mut permits = vec![];
+    let executor = Executor::Log(replica.id);
     let stamp = replica.now();
     for ((mut timer, mut run), queued) in due {
         let mut payers = Payers::default();
@@ -200,14 +200,15 @@ async fn fire(
             if !payers.meters().all(Meter::has_units) {
                 break;
             }
-            // A heavy call is proposed on its own.
-            if paying.is_empty() {
-                let admitted = runner.admission.admit(timer.caller, owner, executor, call).await;
-                let Ok(admitted) = admitted else { break };
-                pass = admitted;
-            } else if !runner.admission.admit_light(executor, call) {
-                break;
-            }
+            // Only the first timer of a batch waits.
+            let estimate = [runner.scheduler.estimate(owner, call)];
+            let permit = if paying.is_empty() {
+                runner.scheduler.admit(owner, executor, &estimate).await.ok()
+            } else {
+                runner.scheduler.try_admit(owner, executor, &estimate)
+            };
+            let Some(permit) = permit else { break };
+            permits.push(permit);
             payers.meters().for_each(|meter| meter.charge(1));
             run.scope = Some(timer.call.scope);
         }
@@ -221,14 +222,14 @@ async fn fire(
         entries.push(&Entry { stamp, seed, caller, tenant, request, command, claim, layout });
         paying.push(payers);
         queue.skip(&queued);
-        if pass.is_some() || entries.bytes() > TIMER_BATCH_BYTES {
+        if entries.bytes() > TIMER_BATCH_BYTES {
             break;
         }
     }
     if paying.is_empty() {
         return Some(0);
     }
-    let outcomes = replica.propose_batched(&entries).await.ok()?;
+    let outcomes = replica.propose_batched(&entries, Some(Box::new(permits))).await.ok()?;
     for (payers, outcome) in paying.iter().zip(&outcomes) {
         let units = decode(outcome).map_or(0, |outcome| cost::of_outcome(&outcome));
         payers.meters().for_each(|meter| meter.charge(units));

@@ -86,14 +86,7 @@ pub fn record_conflicts(recorder: &RequestRecorder, result: &Result<Response, Er
 
 /// Returns per-function metrics, aggregated over all local replicas.
 fn functions(node: &LocalNode) -> Vec<FunctionStatistics> {
-    let mut all: BTreeMap<(ComponentHash, String), FunctionStatistics> = BTreeMap::new();
-    for one in node.replicas().flat_map(|replica| replica.reader.statistics()) {
-        match all.get_mut(&(one.component, one.function.clone())) {
-            Some(sum) => sum.add(&one),
-            None => drop(all.insert((one.component, one.function.clone()), one)),
-        }
-    }
-    all.into_values().collect()
+    FunctionStatistics::merge(node.replicas().flat_map(|replica| replica.reader.statistics()))
 }
 
 /// Returns the alias targets from an arbitrary local replica. They normally match on all shards.

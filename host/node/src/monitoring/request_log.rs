@@ -23,7 +23,7 @@ pub struct Waits {
     pub access: Duration,
     /// Time spent on checks before the proposal, such as compiling an upload on all nodes.
     pub checks: Duration,
-    /// Time spent waiting for a budget, or in admission control for heavy calls.
+    /// Time spent waiting for a budget, or for the scheduler.
     pub queue_wait: Duration,
     /// Time spent waiting for cross-shard transaction locks.
     pub locks: Duration,

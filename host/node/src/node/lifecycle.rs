@@ -28,7 +28,7 @@ use crate::config::directory::Identity;
 use crate::config::{NodeConfig, Timing, raft_config};
 use crate::cross_shard::Attempts;
 use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
-use crate::functions::{AdmissionControl, Executor, FunctionRunner};
+use crate::functions::{FunctionRunner, Scheduler};
 use crate::limits::{BOOTSTRAP_WAIT, CONCURRENT_OPENS_MAX, FORWARDED_REQUESTS_MAX, HANDOVER_WAIT};
 use crate::monitoring::RequestRecorder;
 use crate::node::dispatch::Features;
@@ -81,8 +81,8 @@ impl ShardedRaftNode {
         let Some(router) = router else { return ShardsSnafu { shards }.fail() };
         let raft = Arc::new(raft_config(&timing, shards, identity.cluster)?);
         let heartbeat = Duration::from_millis(raft.heartbeat_interval);
-        let admission = Arc::new(AdmissionControl::default());
-        let observer = admission.clone();
+        let scheduler = Arc::new(Scheduler::default());
+        let observer = scheduler.clone();
         let membership = Arc::new(Membership::new(&identity));
         let transport = Arc::new(MemberTransport { wire: transport, membership });
         let opener = ReplicaOpener {
@@ -96,21 +96,21 @@ impl ShardedRaftNode {
             raft,
             transport,
             functions,
-            on_call: Arc::new(move |shard, call, took, fuel| {
-                observer.record_run(Executor::apply(shard), call, took, fuel);
+            on_applied: Arc::new(move |owner, call| match call {
+                Some((call, took, report)) => observer.record_run(owner, call, took, report),
+                None => observer.record_entry(owner),
             }),
             clock: Arc::new(NodeClock::new(clock)),
             open_permits: Semaphore::new(CONCURRENT_OPENS_MAX),
         };
         let attempts = Arc::new(Attempts::default());
-        let node =
-            Arc::new(LocalNode::new(opener, leader_server(attempts.clone(), admission.clone())));
+        let node = Arc::new(LocalNode::new(opener, leader_server(attempts.clone())));
         let access = Arc::new(AccessControl::new(node.clone()));
         let features = Arc::new(Features {
             runner: Arc::new(FunctionRunner {
                 node: node.clone(),
                 access: access.clone(),
-                admission,
+                scheduler,
             }),
             node,
             access,
@@ -371,7 +371,7 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(crate::lease_expiry::expire(weak()));
     tasks.spawn(crate::idempotency::expire(weak()));
     tasks.spawn(functions::fire_timers(Arc::downgrade(runner)));
-    tasks.spawn(runner.admission.clone().run());
+    tasks.spawn(runner.scheduler.clone().run(weak()));
     tasks.spawn(cross_shard::sweep(weak(), attempts.clone()));
     tasks.spawn(replication::check_digests(weak(), timing.digest_check));
     tasks.spawn(monitoring::sample_rates(weak()));

@@ -16,7 +16,6 @@ use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 
 use crate::cross_shard::Attempts;
-use crate::functions::AdmissionControl;
 use crate::node::dispatch::Features;
 use crate::peer::{
     Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage, SnapshotStep, ViewStep,
@@ -131,16 +130,15 @@ fn reply_or_stopped<T: Serialize, E: std::fmt::Display>(result: Result<T, E>) ->
 }
 
 /// Returns the handler for requests to a shard's leader. A follower redirects them.
-pub fn leader_server(attempts: Arc<Attempts>, admission: Arc<AdmissionControl>) -> LeaderServer {
+pub fn leader_server(attempts: Arc<Attempts>) -> LeaderServer {
     Box::new(move |node, shard, layout, request| {
-        Box::pin(serve_leader(node, attempts.clone(), admission.clone(), shard, layout, request))
+        Box::pin(serve_leader(node, attempts.clone(), shard, layout, request))
     })
 }
 
 async fn serve_leader(
     node: &LocalNode,
     attempts: Arc<Attempts>,
-    admission: Arc<AdmissionControl>,
     shard: ShardId,
     layout: LayoutId,
     request: LeaderRequest,
@@ -151,13 +149,6 @@ async fn serve_leader(
     }
     if replica.leader() != Some(node.id()) {
         return LeaderReply::NotLeader(replica.leader_address().map(|(_, address)| address));
-    }
-    let is_client_work = matches!(
-        request,
-        LeaderRequest::Propose(_) | LeaderRequest::Read(_) | LeaderRequest::Snapshot(_)
-    );
-    if is_client_work && shard != ShardId::SYSTEM {
-        admission.record_other_work(shard);
     }
     let (is_read, keys) = match &request {
         LeaderRequest::Read(read) => (true, Some(read)),

@@ -257,9 +257,8 @@ impl<'a> Batch<'a> {
             })?;
         }
         follow(node, sender, first, self.time).await;
-        if let Some(shard) = requests.iter().find_map(competing_shard) {
-            features.runner.admission.record_other_work(shard);
-        }
+        let shard = requests.iter().find_map(competing_shard);
+        let _active = shard.map(|shard| features.runner.scheduler.track(sender.owner(), shard));
         let results = dispatch(features, sender, requests, self.may_wait, &mut self.waits).await;
         if let Some(change) = &change {
             let result = results.clone().and_then(|mut results| results.swap_remove(0));
@@ -409,7 +408,7 @@ fn appends_entries(request: &Request) -> bool {
 }
 
 /// Returns the shard whose apply worker a request is about to need. Returns `None` for function
-/// calls, which admission control tracks by cost.
+/// calls, which the scheduler tracks by cost.
 fn competing_shard(request: &Request) -> Option<ShardId> {
     match request {
         Request::Write { command: Command::Call(_), .. } => None,

@@ -51,7 +51,11 @@ struct Batch {
     entries: EntryBatch,
     /// Each caller, with the number of entries that it submitted.
     callers: Vec<(OutcomeSender, usize)>,
+    guards: Vec<Guard>,
 }
+
+/// A value that is kept until a proposal ends, even if its caller is canceled.
+pub type Guard = Box<dyn Send>;
 
 type OutcomeSender = oneshot::Sender<Result<Vec<Bytes>, ReplicaError>>;
 
@@ -61,9 +65,10 @@ impl Batches {
         &self,
         raft: &Raft,
         entries: &EntryBatch,
+        guard: Option<Guard>,
     ) -> Result<Vec<Bytes>, ReplicaError> {
         let (caller, outcome) = oneshot::channel();
-        let started = self.queue().add(entries, caller);
+        let started = self.queue().add(entries, caller, guard);
         if let Some(released) = started {
             aspen_store::spawn(self.clone().propose_first(raft.clone(), released));
         }
@@ -73,10 +78,11 @@ impl Batches {
 
     async fn propose_first(self, raft: Raft, released: oneshot::Receiver<()>) {
         let _ = tokio::time::timeout(BATCH_WAIT, released).await;
-        let Some(Batch { entries, callers }) = self.queue().waiting.pop_front() else {
+        let Some(Batch { entries, callers, guards }) = self.queue().waiting.pop_front() else {
             return;
         };
         let written = raft_write(&raft, entries.finish()).await;
+        drop(guards);
         self.queue().complete();
         let mut outcomes = written.map(|(_, mut outcomes)| {
             if is_injected(Bug::MixedBatch) {
@@ -103,6 +109,7 @@ impl Queue {
         &mut self,
         entries: &EntryBatch,
         caller: OutcomeSender,
+        guard: Option<Guard>,
     ) -> Option<oneshot::Receiver<()>> {
         let has_capacity = |batch: &Batch| {
             batch.entries.count() + entries.count() <= BATCH_OPERATIONS_MAX
@@ -117,6 +124,7 @@ impl Queue {
         });
         let batch = self.waiting.back_mut()?;
         batch.entries.merge(entries);
+        batch.guards.extend(guard);
         batch.callers.push((caller, entries.count()));
         if 2 * batch.entries.count() >= BATCH_OPERATIONS_MAX
             || 2 * batch.entries.bytes() >= BATCH_BYTES_MAX
@@ -200,7 +208,7 @@ mod tests {
         let small = std::iter::repeat_n(10, BATCH_OPERATIONS_MAX + 1);
         let sizes = small.chain([BATCH_BYTES_MAX - 200, 200, BATCH_BYTES_MAX + 1, 1]);
         let started =
-            sizes.filter_map(|bytes| queue.add(&put(bytes), oneshot::channel().0)).count();
+            sizes.filter_map(|bytes| queue.add(&put(bytes), oneshot::channel().0, None)).count();
         let entries: Vec<_> = queue.waiting.iter().map(|batch| batch.entries.count()).collect();
         assert_eq!((entries, started), (vec![BATCH_OPERATIONS_MAX, 2, 1, 1, 1], 5));
     }
@@ -208,7 +216,7 @@ mod tests {
     #[test]
     fn batch_is_held_only_while_it_is_small_and_another_is_in_flight() {
         fn add(queue: &mut Queue, bytes: usize) -> Option<oneshot::Receiver<()>> {
-            queue.add(&put(bytes), oneshot::channel().0)
+            queue.add(&put(bytes), oneshot::channel().0, None)
         }
         let is_held = |it: &mut oneshot::Receiver<()>| it.try_recv() == Err(TryRecvError::Empty);
         let releases: [fn(&mut Queue); 4] = [

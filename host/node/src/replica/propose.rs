@@ -11,7 +11,7 @@ use aspen_core::ids::{Caller, LayoutId, LogIndex, RequestId, ShardId, Timestamp}
 use aspen_store::Proposal;
 use bytes::Bytes;
 
-use crate::replica::batches::raft_write;
+use crate::replica::batches::{Guard, raft_write};
 use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
 
@@ -77,8 +77,12 @@ impl Replica {
     }
 
     /// Like [`Self::propose`], for entries that may share a log index with concurrent proposals.
-    pub async fn propose_batched(&self, entries: &EntryBatch) -> Result<Vec<Bytes>, ReplicaError> {
+    pub async fn propose_batched(
+        &self,
+        entries: &EntryBatch,
+        guard: Option<Guard>,
+    ) -> Result<Vec<Bytes>, ReplicaError> {
         self.resume().await?;
-        self.batches.propose(&self.raft, entries).await
+        self.batches.propose(&self.raft, entries, guard).await
     }
 }

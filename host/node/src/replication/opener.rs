@@ -5,13 +5,11 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use aspen_core::function::Call;
-use aspen_core::ids::{Fuel, ShardId};
+use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
 use aspen_functions::WasmFunctions;
-use aspen_store::{Log, RecordCache, Runtime, StateConfig, StateMachine};
+use aspen_store::{ApplyObserver, Log, RecordCache, Runtime, StateConfig, StateMachine};
 use openraft::Config;
 use openraft::async_runtime::AsyncRuntime;
 use snafu::ResultExt;
@@ -25,9 +23,6 @@ use crate::replication::events::log_events;
 
 // Functions run on the apply threads.
 const _: () = assert!(aspen_store::APPLY_STACK_BYTES >= aspen_functions::STACK_BYTES);
-
-/// Receives the duration and fuel usage of each call that a replica applies.
-type CallObserver = Arc<dyn Fn(ShardId, &Call, Duration, Option<Fuel>) + Send + Sync>;
 
 /// Opens and deletes replicas, and holds the resources they share.
 pub struct ReplicaOpener {
@@ -45,7 +40,7 @@ pub struct ReplicaOpener {
     /// A transport that resolves each member's current address from its key.
     pub transport: Arc<MemberTransport>,
     pub functions: Arc<WasmFunctions>,
-    pub on_call: CallObserver,
+    pub on_applied: ApplyObserver,
     pub clock: Arc<NodeClock>,
     /// Limits the number of replicas being opened concurrently to
     /// [`CONCURRENT_OPENS_MAX`](crate::limits::CONCURRENT_OPENS_MAX).
@@ -99,8 +94,9 @@ impl ReplicaOpener {
         drop(permit);
         let (mut machine, reader) =
             opened.boxed().context(RaftSnafu { what: "panic while opening the state" })??;
-        let on_call = self.on_call.clone();
-        reader.watch_calls(Box::new(move |call, took, fuel| on_call(shard, call, took, fuel)));
+        if shard != ShardId::SYSTEM {
+            reader.observe(self.on_applied.clone());
+        }
         let applied = reader.status().applied;
         let what = "cannot remove Raft log entries that conflict with the shard's stored data";
         let deleted = log.fit(applied).await.boxed().context(RaftSnafu { what })?;

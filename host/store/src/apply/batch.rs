@@ -96,6 +96,7 @@ impl ApplyWorker {
         let awaited = if is_awaited { count } else { 0 };
         let mut outcomes = Vec::with_capacity(awaited);
         let mut verify = None;
+        let mut observed = None;
         // Reserve enough space for the encoded outcomes of plain writes.
         let mut buffer = BytesMut::with_capacity(24 * awaited);
         let each =
@@ -106,6 +107,12 @@ impl ApplyWorker {
                 }
                 if matches!(entry.command, Command::Verify) {
                     verify = Some(index);
+                }
+                if matches!(entry.command, Command::Transact(_) | Command::Prepare(_))
+                    && observed.replace(entry.owner()) != Some(entry.owner())
+                    && let Some(observer) = calls.observer.get()
+                {
+                    observer(entry.owner(), None);
                 }
                 record_call(calls, took, (index, state.header().clock), entry, called);
                 if is_awaited {
@@ -127,7 +134,8 @@ fn record_call(
     entry: &Entry,
     mut called: Option<CallReport>,
 ) {
-    let at = |caller| CallOrigin { index, time, caller, request: entry.request };
+    let at =
+        |caller| CallOrigin { index, time, caller, owner: entry.owner(), request: entry.request };
     match (called.as_mut().and_then(|called| called.timer.take()), &entry.command) {
         (Some(timer), _) => calls.applied(took, at(timer.1), &timer.0, called),
         (None, Command::Call(call)) => calls.applied(took, at(entry.caller), call, called),

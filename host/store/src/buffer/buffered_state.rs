@@ -8,7 +8,7 @@
 //! sessions are then ahead of the published state and must not be used or flushed.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use super::overlay::{OverlayView, find};
 use super::prefetch::Prefetcher;
 use crate::error::StoreError;
 use crate::limits::{
-    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_BYTES_MAX, PREFETCH_KEYS_MIN,
+    ABSENT_KEYS_MAX, ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_BYTES_MAX, PREFETCH_KEYS_MIN,
     RECORD_OVERHEAD_BYTES, STATE_PAGE_CACHE_KIB, UNFLUSHED_MEMTABLES_MAX,
 };
 use crate::memtable::{
@@ -43,6 +43,9 @@ pub struct BufferedState {
     db: Connection,
     is_reading: Cell<bool>,
     pub(crate) prefetcher: Prefetcher,
+    /// Keys that this batch has not found in the file. An insert looks its key up twice: to reject a
+    /// duplicate, and to assign a version.
+    absent: RefCell<BTreeSet<Key>>,
     /// The size of the state file's used pages.
     file_bytes: u64,
     batch: Memtable,
@@ -88,6 +91,7 @@ impl BufferedState {
             db: state::open_for_apply(&file.file.path)?,
             is_reading: Cell::default(),
             prefetcher: Prefetcher::new(&file.file.path),
+            absent: RefCell::default(),
             file_bytes: 0,
             batch: Memtable::default(),
             changes: vec![],
@@ -170,6 +174,7 @@ impl BufferedState {
 
     /// Starts a batch.
     pub fn begin(&mut self) {
+        self.absent.get_mut().clear();
         self.below = self.live.lock().memtables();
     }
 
@@ -195,6 +200,7 @@ impl BufferedState {
     /// Commits a batch, making its changes visible.
     pub fn commit(&mut self) -> Result<(), HostError> {
         self.prefetcher.clear();
+        self.absent.get_mut().clear();
         if self.is_reading.take() {
             let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
             end.map_err(|error| HostError::new("committing a batch", error))?;
@@ -238,12 +244,19 @@ impl BufferedState {
     }
 
     /// Returns a record, and passes it to `on_miss` if it had to be read from the file.
-    fn read(&self, key: &Key, on_miss: impl FnOnce(&Record)) -> Result<Option<Record>, HostError> {
+    fn read(
+        &self,
+        key: &Key,
+        on_miss: impl FnOnce(&Option<Record>),
+    ) -> Result<Option<Record>, HostError> {
         if let Some(record) = self.read_cached(key) {
             return Ok(record);
         }
+        if self.absent.borrow().contains(key) {
+            return Ok(None);
+        }
         let read = || SqliteView(self.file()?).get(key);
-        Ok(self.prefetcher.get_or_read(key, read)?.inspect(on_miss))
+        self.prefetcher.get_or_read(key, read).inspect(on_miss)
     }
 
     /// Searches the memtables and the record cache. An inner `None` means that the key was deleted.
@@ -272,7 +285,16 @@ impl BufferedState {
 
 impl View for BufferedState {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        self.read(key, |record| self.cache.insert(key, record))
+        self.read(key, |record| match record {
+            Some(record) => self.cache.insert(key, record),
+            None => {
+                let mut absent = self.absent.borrow_mut();
+                if absent.len() >= ABSENT_KEYS_MAX {
+                    absent.clear();
+                }
+                absent.insert(key.clone());
+            }
+        })
     }
 
     fn scan(

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aspen_core::digest::Digest;
-use aspen_core::function::{CallRecord, FunctionStatistics, Histogram};
+use aspen_core::function::{CallLog, CallRecord, FunctionStatistics, Histogram};
 use aspen_core::ids::{ComponentRef, LogIndex, RequestId, ShardId, Timestamp};
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Header, Resident, State, Verification};
@@ -23,7 +23,7 @@ use crate::buffer::{BufferedState, OverlayView, Status};
 use crate::error::{StoreError, chain};
 use crate::limits::STATE_WASTE_BYTES_MAX;
 use crate::recovery::{self, Divergence};
-use crate::replica::{ApplyRequest, CallObserver, Shared};
+use crate::replica::{ApplyObserver, ApplyRequest, Shared};
 use crate::runtime::Runtime;
 use crate::snapshot::{SnapshotFile, SnapshotReceiver};
 use crate::sync::CompletionSender;
@@ -92,10 +92,15 @@ impl StateReader {
         }
     }
 
-    /// Notifies `observer` of every subsequent function call. Only the first observer is
+    /// Notifies `observer` of subsequent client entries. Only the first observer is
     /// registered.
-    pub fn watch_calls(&self, observer: CallObserver) {
+    pub fn observe(&self, observer: ApplyObserver) {
         self.shared.calls.observer.get_or_init(|| observer);
+    }
+
+    /// Updates the metrics of functions with work that apply does not see.
+    pub fn record_calls(&self, record: impl FnOnce(&mut CallLog)) {
+        record(&mut self.shared.calls.notes.lock());
     }
 
     /// Returns the replica's status.

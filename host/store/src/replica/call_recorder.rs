@@ -2,22 +2,24 @@
 //!
 //! Guarantees that the applied state never depends on these records or on call durations.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aspen_core::function::{Call, CallLog, CallRecord, CallReport};
-use aspen_core::ids::{Caller, ComponentRef, Fuel, LogIndex, RequestId, ShardId, Timestamp};
+use aspen_core::ids::{Caller, ComponentRef, LogIndex, Owner, RequestId, ShardId, Timestamp};
 use aspen_core::sync::Mutex;
 
-/// A callback for each applied call. Receives the locally measured duration and, if the function
-/// ran to completion, the fuel charged.
-pub type CallObserver = Box<dyn Fn(&Call, Duration, Option<Fuel>) + Send + Sync>;
+/// A callback for the work that principals cause in apply. For a call, it also receives the locally
+/// measured duration and, unless the call was refused, its report.
+pub type ApplyObserver =
+    Arc<dyn Fn(Owner, Option<(&Call, Duration, Option<&CallReport>)>) + Send + Sync>;
 
 /// A call's log entry, entry time, caller and request.
 pub struct CallOrigin {
     pub index: LogIndex,
     pub time: Timestamp,
     pub caller: Caller,
+    pub owner: Owner,
     /// The ID of the client's request, or `None` for a timer.
     pub request: Option<RequestId>,
 }
@@ -26,7 +28,7 @@ pub struct CallOrigin {
 pub struct CallRecorder {
     shard: ShardId,
     pub notes: Mutex<CallLog>,
-    pub observer: OnceLock<CallObserver>,
+    pub observer: OnceLock<ApplyObserver>,
 }
 
 impl CallRecorder {
@@ -38,7 +40,7 @@ impl CallRecorder {
     /// Records an applied call and notifies the observer.
     pub fn applied(&self, took: Duration, at: CallOrigin, call: &Call, called: Option<CallReport>) {
         if let Some(observer) = self.observer.get() {
-            observer(call, took, called.as_ref().map(|called| called.fuel));
+            observer(at.owner, Some((call, took, called.as_ref())));
         }
         self.record(took, at, (&call.component, &call.function), called);
     }
@@ -58,7 +60,7 @@ impl CallRecorder {
         for line in &called.log {
             tracing::info!(target: "aspen::function", %shard, "{line}");
         }
-        let CallOrigin { index, time, caller, request } = at;
+        let CallOrigin { index, time, caller, request, .. } = at;
         let describe = |called: CallReport| CallRecord {
             shard,
             index,

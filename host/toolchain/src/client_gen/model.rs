@@ -170,6 +170,14 @@ impl Module {
         if let Definition::Variant(cases) | Definition::Enum(cases) = &definition {
             distinct(wit, cases)?;
         }
+        if let Definition::Record(parts) = &definition
+            && let [Part { shape: Some(shape), .. }] = &parts[..]
+            && matches!(self.behind(shape), Shape::Leaf(_))
+            && let known @ (Type::Decimal | Type::Timestamp | Type::Uuid) =
+                Type::record(self.fields(parts))
+        {
+            return Ok(Shape::Leaf(known));
+        }
         let rust = camel(wit);
         let second = format!("type {wit}");
         if let Some(first) = self.taken.insert(rust.clone(), second.clone()) {

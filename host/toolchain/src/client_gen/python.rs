@@ -254,6 +254,9 @@ fn leaf(ty: &Type) -> &'static str {
         Type::Bool => "bool",
         Type::F32 | Type::F64 => "float",
         Type::Char | Type::String => "str",
+        Type::Decimal => "aspen.types.Decimal",
+        Type::Timestamp => "aspen.types.datetime",
+        Type::Uuid => "aspen.types.UUID",
         _ => "int",
     }
 }

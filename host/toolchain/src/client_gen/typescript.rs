@@ -210,7 +210,7 @@ impl Writer<'_> {
 }
 
 /// Converts a WIT name to camel case.
-fn camel(wit: &str) -> String {
+pub(super) fn camel(wit: &str) -> String {
     let mut words = wit.split('-');
     let first = words.next().unwrap_or_default().to_string();
     let capital = |word: &str| match word.split_at_checked(1) {
@@ -234,8 +234,8 @@ fn fields(parts: &[Part]) -> Vec<String> {
 fn leaf(ty: &Type) -> &'static str {
     match ty {
         Type::Bool => "boolean",
-        Type::S64 | Type::U64 => "bigint",
-        Type::Char | Type::String => "string",
+        Type::S64 | Type::U64 | Type::Timestamp => "bigint",
+        Type::Char | Type::String | Type::Decimal | Type::Uuid => "string",
         _ => "number",
     }
 }

@@ -249,6 +249,7 @@ impl Reader<'_> {
     fn alias(&mut self, def: &TypeDef, shape: Shape) -> Result<Shape, ClientGenError> {
         let is_same = match (&def.kind, &shape, &def.name) {
             (_, _, None) => true,
+            (_, Shape::Leaf(ty), Some(name)) if ty.carrier().is_some() => ty.to_string() == *name,
             (TypeDefKind::Type(WitType::Id(_)), Shape::Named(at), Some(name)) => {
                 self.module.types[*at].wit == *name
             }

@@ -10,6 +10,7 @@ const SDK: &[(&str, &str)] = &[
     ("_entry.py", include_str!("../../../../guest-sdk/python/aspen_guest/_entry.py")),
     ("_messages.py", include_str!("../../../../guest-sdk/python/aspen_guest/_messages.py")),
     ("_sandbox.py", include_str!("../../../../guest-sdk/python/aspen_guest/_sandbox.py")),
+    ("_scalars.py", include_str!("../../../../guest-sdk/python/aspen_guest/_scalars.py")),
     ("_wit.py", include_str!("../../../../guest-sdk/python/aspen_guest/_wit.py")),
     ("build.py", include_str!("../../../../guest-sdk/python/aspen_guest/build.py")),
     ("context.py", include_str!("../../../../guest-sdk/python/aspen_guest/context.py")),

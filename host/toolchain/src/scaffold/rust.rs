@@ -38,7 +38,9 @@ const SDK: &[(&str, &str)] = files![
     "guest-sdk/src/record.rs",
     "guest-sdk/src/store.rs",
     "guest-sdk/src/table.rs",
+    "guest-sdk/src/table/codec.rs",
     "guest-sdk/src/table/column.rs",
+    "guest-sdk/src/table/projection.rs",
     "guest-sdk/src/table/row.rs",
     "guest-sdk/src/table/select.rs",
     "guest-sdk/src/testing.rs",
@@ -60,6 +62,7 @@ const SDK: &[(&str, &str)] = files![
     "guest-sdk/tables/src/cbor/de.rs",
     "guest-sdk/tables/src/cbor/ser.rs",
     "guest-sdk/tables/src/cbor/token.rs",
+    "guest-sdk/tables/src/codec.rs",
     "guest-sdk/tables/src/component.rs",
     "guest-sdk/tables/src/descriptor.rs",
     "guest-sdk/tables/src/error.rs",
@@ -69,6 +72,7 @@ const SDK: &[(&str, &str)] = files![
     "guest-sdk/tables/src/lib.rs",
     "guest-sdk/tables/src/limits.rs",
     "guest-sdk/tables/src/row.rs",
+    "guest-sdk/tables/src/scalar.rs",
     "guest-sdk/tables/src/scans.rs",
     "guest-sdk/tables/src/schema.rs",
     "guest-sdk/tables/src/shadow.rs",
@@ -119,6 +123,9 @@ license = "MIT OR Apache-2.0"
 publish = false
 
 [dependencies]
+rust_decimal = { version = "1", default-features = false, features = ["serde", "std"] }
+chrono = { version = "0.4", default-features = false, features = ["serde", "std"] }
+uuid = { version = "1", default-features = false, features = ["serde", "std"] }
 serde = { version = "1", features = ["derive"] }
 serde_json = { version = "1", features = ["float_roundtrip"] }
 "#;

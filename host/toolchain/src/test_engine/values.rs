@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use aspen_core::function::Type;
 use aspen_core::val::Val;
+use aspen_tables::scalar as exact;
 use data_encoding::HEXLOWER;
 use serde_json::{Value as Json, json};
 
@@ -79,6 +80,9 @@ fn scalar(ty: &Type, json: &Json) -> Option<Val> {
         Type::U64 => Val::U64(parsed(json)?),
         Type::F32 => Val::F32((float()? as f32).to_bits()),
         Type::F64 => Val::F64(float()?.to_bits()),
+        Type::Decimal => exact::parse_decimal(json.as_str()?).ok()?.into(),
+        Type::Timestamp => exact::from_micros(parsed(json)?)?.into(),
+        Type::Uuid => Val::Uuid(parsed(json)?),
         Type::Char => Val::Char(parsed(json)?),
         Type::String => Val::String(parsed(json)?),
         Type::Enum(cases) => Val::Enum(cases.iter().find(|case| json == *case)?.clone()),
@@ -99,6 +103,9 @@ pub(super) fn to_json(val: &Val) -> Json {
         Val::U64(number) => number.to_string().into(),
         Val::F32(bits) => hex(&f64::from(f32::from_bits(*bits)).to_be_bytes()),
         Val::F64(bits) => hex(&bits.to_be_bytes()),
+        Val::Decimal(number) => number.to_string().into(),
+        Val::Timestamp(time) => time.timestamp_micros().to_string().into(),
+        Val::Uuid(id) => id.to_string().into(),
         Val::Char(value) => json!(value),
         Val::String(text) | Val::Enum(text) => json!(text),
         Val::Bytes(bytes) => hex(bytes),

@@ -14,9 +14,9 @@ use serde_json::Value as Json;
 
 use crate::commands::export::INCOMPLETE_EXPORT;
 
-/// Maximum size of the text of a row. Escapes and decimal numbers expand a stored byte to at most
-/// eight characters.
-const TEXT_BYTES_MAX: usize = 8 * ROW_BYTES_MAX;
+/// Maximum size of the text of a row. The name of a nested field expands a stored byte to at most
+/// 64 characters.
+const TEXT_BYTES_MAX: usize = 64 * ROW_BYTES_MAX;
 
 /// Spreadsheets start a UTF-8 file with this character.
 const BOM: &str = "\u{feff}";
@@ -172,7 +172,15 @@ pub fn csv_row(fields: &[Field], row: &Value) -> String {
         let text = match (field.ty.required(), row.get(&field.name).unwrap_or(&Value::Null)) {
             (_, Value::Null) => return String::new(),
             (Type::String | Type::Enum(_), Value::Text(text)) => text.clone(),
-            (Type::Bytes | Type::F32 | Type::F64, it) => it.to_string().trim_matches('"').into(),
+            (
+                Type::Bytes
+                | Type::F32
+                | Type::F64
+                | Type::Decimal(_)
+                | Type::Timestamp
+                | Type::Uuid,
+                it,
+            ) => it.to_string().trim_matches('"').into(),
             (_, value) => value.to_string(),
         };
         let is_special = ["", INCOMPLETE_EXPORT].contains(&text.trim_ascii());

@@ -26,7 +26,7 @@ Examples:
   # List the bookings of one flight
   aspen table scan booking UA1545
   # Use an index on (status, until), with a bound on `until`
-  aspen table scan booking UA1545 Waiting --index by_status --from 1700
+  aspen table scan booking UA1545 waiting --index by_status --from 1700
   # Print a sum over all flights
   aspen table scan booking --index revenue";
 

@@ -316,9 +316,7 @@ impl Change<'_> {
         let mut all: BTreeMap<String, (FunctionStatistics, f64, f64)> = BTreeMap::new();
         for node in &self.now.nodes {
             for function in &node.functions {
-                let same = |it: &&FunctionStatistics| {
-                    (it.component, &it.function) == (function.component, &function.function)
-                };
+                let same = |it: &&FunctionStatistics| it.key() == function.key();
                 let of = |of: fn(&FunctionStatistics) -> u64| {
                     self.rate(node, |node| node.functions.iter().find(same).map_or(0, of))
                 };
@@ -330,9 +328,10 @@ impl Change<'_> {
                 let new = || {
                     let none =
                         FunctionStatistics::new(function.component, function.function.clone());
-                    (none, 0.0, 0.0)
+                    (FunctionStatistics { is_query: function.is_query, ..none }, 0.0, 0.0)
                 };
-                let known = all.entry(format!("{component}:{}", function.function));
+                let kind = if function.is_query { " (query)" } else { "" };
+                let known = all.entry(format!("{component}:{}{kind}", function.function));
                 let (sum, calls, fuel) = known.or_insert_with(new);
                 sum.add(function);
                 *calls += of(FunctionStatistics::calls);
@@ -342,6 +341,7 @@ impl Change<'_> {
         let replicas = f64::from(self.now.info.placement.factor.max(1))
             .min(self.now.info.placement.nodes.len().max(1) as f64);
         let row = |(name, (sum, calls, fuel)): (String, (FunctionStatistics, f64, f64))| {
+            let replicas = if sum.is_query { 1.0 } else { replicas };
             let share = |count: u64| 100.0 * count as f64 / sum.calls().max(1) as f64;
             let faults = sum.faulted.iter().map(|(_, count)| count).sum();
             vec![
@@ -349,13 +349,22 @@ impl Change<'_> {
                 Cell::number(calls / replicas),
                 Cell::number(fuel / replicas),
                 Cell::ms(p99(&sum.micros)),
+                Cell::ms(p99(&sum.queue_micros)),
                 Cell::number(share(sum.aborted)),
                 Cell::number(share(faults)),
             ]
         };
         Table {
             name: "functions",
-            columns: &["function", "calls/s", "fuel/s", "p99 ms", "errors %", "faults %"],
+            columns: &[
+                "function",
+                "calls/s",
+                "fuel/s",
+                "p99 ms",
+                "queue p99",
+                "errors %",
+                "faults %",
+            ],
             rows: all.into_iter().map(row).collect(),
         }
     }

@@ -15,6 +15,7 @@ from __future__ import annotations
 import atexit
 import importlib
 
+from . import types as types
 from . import _arguments, _aspen, errors
 from ._arguments import ReadAt, StrPath, WatchFrom
 from ._async import (

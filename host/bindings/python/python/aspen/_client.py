@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import copy
-import json
 import os
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any, Callable, Generator, TypeVar, cast
 
-from . import _arguments, _aspen
+from . import _arguments, _aspen, _values
 from ._arguments import Expected, Keys, ReadAt, WatchFrom
 from ._component import DynamicComponent
 from ._feed import Subscription, _Feed, _Watch
@@ -223,7 +222,7 @@ class Client:
     ) -> Any:
         """Like :meth:`transact`, for a client with an idempotency key.
 
-        ``arguments`` identifies the request. The result of ``work`` is stored as JSON. A repeat
+        ``arguments`` identifies the request. The result of ``work`` is stored. A repeat
         runs ``work``, discards its writes and its result or exception, and returns that result.
         """
         attempts = self._inner.attempts()
@@ -234,14 +233,14 @@ class Client:
             try:
                 value = work(transaction)
                 _arguments.check_ran(work, value)
-                result = json.dumps(value)
+                result = _values.dump_result(value)
             except Exception as error:
                 failure = error
             finally:
                 transaction._inner = _Finished()
             is_done, first = attempts.end_once(inner, arguments, result, self._loop)
             if first is not None:
-                return json.loads(first)
+                return _values.load_result(first)
             if is_done and failure is not None:
                 raise failure
 

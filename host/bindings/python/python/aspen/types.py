@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime as datetime, timedelta
+from decimal import Decimal as Decimal
 from types import EllipsisType
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, Union
+from uuid import UUID as UUID
 
 if TYPE_CHECKING:
     from typing import TypedDict as TypedDict
@@ -121,10 +123,11 @@ Condition = Union[T, Range[T], Omitted]
 
 @dataclass(frozen=True)
 class Total:
-    """The number of rows in some groups, and the sum of a field over them (0 for a count)."""
+    """The number of rows in some groups, and the sum of a field over them."""
 
     count: int
-    sum: int
+    #: An ``int`` or a ``Decimal``, or ``None`` for a count.
+    sum: Any
 
 
 @dataclass(frozen=True)

@@ -115,7 +115,13 @@ impl Table<'_> {
 
     /// Returns the JSON of the part of the schema that rows are compared with, split into lines.
     pub fn declaration(&self) -> Vec<String> {
-        let json = Schema { indexes: vec![], previous: None, ..self.schema.clone() }.to_json();
+        let json = Schema {
+            indexes: vec![],
+            previous: None,
+            encoding: Default::default(),
+            ..self.schema.clone()
+        }
+        .to_json();
         let mut lines: Vec<String> = vec![];
         for piece in json.split_inclusive(',') {
             match lines.last_mut().filter(|line| line.len() + piece.len() <= SCHEMA_COLUMNS) {

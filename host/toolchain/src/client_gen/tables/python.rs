@@ -153,9 +153,14 @@ fn reference(model: &Model<'_>, ty: &Type) -> String {
         Type::Bool | Type::Bytes => ty.to_string(),
         Type::F32 | Type::F64 => "float".into(),
         Type::String => "str".into(),
+        Type::Decimal(_) => "aspen.types.Decimal".into(),
+        Type::Timestamp => "aspen.types.datetime".into(),
+        Type::Uuid => "aspen.types.UUID".into(),
+        Type::List(ty) if **ty == Type::U8 => "bytes".into(),
+        ty if ty.is_result() => "typing.Union[aspen.Ok, aspen.Err]".into(),
         Type::Option(ty) => format!("typing.Optional[{}]", inner(ty)),
         Type::List(ty) => format!("list[{}]", inner(ty)),
-        Type::Map(ty) => format!("dict[str, {}]", inner(ty)),
+        Type::Map(ty) => format!("list[tuple[str, {}]]", inner(ty)),
         Type::Tuple(types) if types.is_empty() => "tuple[()]".into(),
         Type::Tuple(types) => {
             format!("tuple[{}]", Vec::from_iter(types.iter().map(inner)).join(", "))

@@ -4,6 +4,8 @@
 
 use aspen_tables::schema::Index;
 use aspen_tables::types::Type;
+use aspen_tables::value::Value;
+use aspen_tables::write::Total;
 
 use super::model::{Members, Model, Scope, Table, members, wrapped};
 use crate::client_gen::model::tuple_problem;
@@ -84,7 +86,12 @@ impl {client} {{
     let mut scope = Scope::new(&["new", "clone", "get", "scan", "watch"]);
     for index in &schema.indexes {
         let name = scope.take(snake(&identifier(&index.name), &[]));
-        let kind = if index.is_aggregate() { "Groups" } else { &rows };
+        let kind = match Total::default().typed_sum(&schema.fields, index) {
+            _ if !index.is_aggregate() => &rows,
+            Ok(Value::Decimal(_)) => "Groups<typed::Decimal>",
+            Ok(Value::Integer(_)) => "Groups<i128>",
+            _ => "Groups<()>",
+        };
         out += &method(&name, &table.summary(Some(index)), kind, Some(index));
     }
     out + "}\n"
@@ -111,10 +118,12 @@ fn reference(model: &Model<'_>, ty: &Type) -> String {
     match ty {
         Type::S8 | Type::S16 | Type::S32 | Type::S64 => ty.to_string().replace('s', "i"),
         Type::String => "String".into(),
-        Type::Bytes => "aspen_client::Bytes".into(),
+        Type::Bytes => "Vec<u8>".into(),
+        Type::Decimal(_) => "typed::Decimal".into(),
+        Type::Timestamp | Type::Uuid => format!("typed::{ty:?}"),
         Type::Option(ty) => format!("Option<{}>", inner(ty)),
         Type::List(ty) => format!("Vec<{}>", inner(ty)),
-        Type::Map(ty) => format!("std::collections::BTreeMap<String, {}>", inner(ty)),
+        Type::Map(ty) => format!("Vec<(String, {})>", inner(ty)),
         Type::Tuple(types) if tuple_problem(types.len()).is_empty() => {
             let comma = if types.len() == 1 { "," } else { "" };
             format!("({}{comma})", types.iter().map(inner).collect::<Vec<_>>().join(", "))

@@ -1,12 +1,14 @@
 //! Generates TypeScript row types, and one function per table that returns a typed `Table`.
 //!
-//! Fields and indexes keep the schema's names. The functions are the module's only runtime code.
+//! Fields are in camel case, as in results. The functions are the module's only runtime code.
+
+use std::collections::BTreeSet;
 
 use aspen_tables::schema::{Field, Index, check_name};
 use aspen_tables::types::Type;
 
 use super::model::{Members, Model, Scope, Table, members, quoted, wrapped};
-use crate::client_gen::typescript::KEYWORDS;
+use crate::client_gen::typescript::{KEYWORDS, camel};
 
 pub(super) fn write(model: &Model<'_>) -> String {
     let mut out = String::new();
@@ -27,7 +29,13 @@ pub(super) fn write(model: &Model<'_>) -> String {
 }
 
 fn record(model: &Model<'_>, fields: Members<'_>) -> String {
+    let converted = |name: &str| {
+        if name.starts_with('_') { name.into() } else { camel(&name.replace('_', "-")) }
+    };
+    let is_distinct =
+        BTreeSet::from_iter(fields.iter().map(|it| converted(it.0))).len() == fields.len();
     let fields = fields.into_iter().filter_map(|(name, ty)| {
+        let name = &if is_distinct { converted(name) } else { name.into() };
         let name = if check_name(name).is_ok() { name.into() } else { quoted(name, '\'') };
         Some(format!("  {name}: {};\n", reference(model, ty?)))
     });
@@ -79,13 +87,14 @@ fn reference(model: &Model<'_>, ty: &Type) -> String {
     let inner = |ty| reference(model, ty);
     match ty {
         Type::Bool => "boolean".into(),
-        Type::S64 | Type::U64 => "bigint".into(),
-        Type::String => "string".into(),
+        Type::S64 | Type::U64 | Type::Timestamp => "bigint".into(),
+        Type::String | Type::Decimal(_) | Type::Uuid => "string".into(),
         Type::Bytes => "Uint8Array".into(),
+        Type::List(ty) if **ty == Type::U8 => "Uint8Array".into(),
         Type::Option(ty) => format!("{} | undefined", inner(ty)),
         Type::List(ty) if matches!(**ty, Type::Option(_)) => format!("({})[]", inner(ty)),
         Type::List(ty) => format!("{}[]", inner(ty)),
-        Type::Map(ty) => format!("{{ [key: string]: {} }}", inner(ty)),
+        Type::Map(ty) => format!("[string, {}][]", inner(ty)),
         Type::Tuple(types) => format!("[{}]", Vec::from_iter(types.iter().map(inner)).join(", ")),
         _ => model.name(ty).unwrap_or_else(|| "number".into()),
     }

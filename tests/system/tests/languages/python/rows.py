@@ -3,11 +3,14 @@
 import enum
 import math
 from dataclasses import dataclass, field
-from typing import Literal, NewType
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Annotated, Literal, NewType
+from uuid import UUID
 
 import wit_world
 from aspen_guest import Err
-from aspen_guest.tables import F32, S16, S32, U8, U32, U64, Table
+from aspen_guest.tables import F32, S16, S32, U8, U32, U64, Digits, Table
 from componentize_py_types import Ok
 
 
@@ -48,20 +51,31 @@ class Sample:
     pair: tuple[U8, str]
     place: Place
     payment: Cash | Card
+    price: Annotated[Decimal, Digits(18, 2)]
+    rate: Decimal
+    paid_at: datetime
+    token: UUID
 
 
 samples = Table(Sample, tag="group", key="id")
 by_ratio = samples.index("by_ratio", "status", "-ratio")
 by_note = samples.unique("by_note", "note", global_=True)
 deltas = samples.sum("deltas", "flag", of="delta")
+samples_by_price = samples.index("by_price", "price", "paid_at", "token")
+prices = samples.sum("prices", of="price")
 
 SAMPLES = [
     Sample("g", 1800000000000, -(2**63), 2.0, True, None, b"", Status.HELD,
-           [""], {}, (0, ""), Place(0.5, -1), Cash(), small=0),
+           [""], {}, (0, ""), Place(0.5, -1), Cash(), Decimal("-0.01"), Decimal("1.50"),
+           datetime.min.replace(tzinfo=UTC), UUID(int=0), small=0),
     Sample("g", 2**53 + 1, -(2**63), -0.0, True, "é}\0", b"\0\xff", Status.WAITING,
-           [], {"b": 1, "a": -1}, (255, "x"), Place(2.0, 0), Card(2**53 + 1), small=2**32 - 1),
+           [], {"b": 1, "a": -1}, (255, "x"), Place(2.0, 0), Card(2**53 + 1),
+           Decimal("9999999999999999.99"), Decimal("7.9228162514264337593543950335"),
+           datetime.max.replace(tzinfo=UTC), UUID("0190b5a0-7d7d-7000-8000-0000000000ff"),
+           small=2**32 - 1),
     Sample("g", 2**64 - 1, 1, math.nan, False, "", b"}", Status.WAITING,
-           ["a", "b"], {}, (1, "y"), Place(-1.0, 1), Cash()),
+           ["a", "b"], {}, (1, "y"), Place(-1.0, 1), Cash(), Decimal("0.00"), Decimal(-3),
+           datetime(1969, 12, 31, 23, 59, 59, 999999, UTC), UUID(int=2**128 - 1)),
 ]  # fmt: skip
 
 
@@ -124,3 +138,20 @@ SETTINGS = [
         outcome=Err("no"),
     ),
 ]
+
+
+@dataclass
+class Stock:
+    depot: U32
+    item: U32
+    name: str
+    shelf: str
+    quantity: S32
+    sold: int
+    weight: float
+    is_active: bool
+    price: Annotated[Decimal, Digits(10, 2)]
+    counted_at: datetime
+
+
+stocks = Table(Stock, tag="depot", key="item")

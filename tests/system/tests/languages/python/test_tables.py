@@ -27,15 +27,16 @@ class Tree:
 class DeclarationTest(unittest.TestCase):
     def test_schema_matches_the_vector(self) -> None:
         indexes = [{"descending": [], "global": False} | it for it in VECTOR["schema"]["indexes"]]
-        self.assertEqual(SCHEMAS["sample"], VECTOR["schema"] | {"indexes": indexes})
+        expected = VECTOR["schema"] | {"indexes": indexes, "encoding": "json"}
+        self.assertEqual(SCHEMAS["sample"], expected)
 
     def test_schema_has_stored_names_and_defaults(self) -> None:
         schema = SCHEMAS["http_settings"]
         self.assertEqual(schema["key"], ["owner", "colour", "from"])
-        defaults = [None, "DarkBlue", "web", "s", "ff", "-Infinity", [], {}, "Cash", None]
+        defaults = [None, "dark-blue", "web", "s", "ff", "-Infinity", [], {}, "cash", None]
         self.assertEqual([field.get("default") for field in schema["fields"]], defaults)
         cases = schema["fields"][6]["type"]["list"]["variant"]
-        self.assertEqual(list(cases), ["Open", "Moved", "Noted"])
+        self.assertEqual(list(cases), ["open", "moved", "noted"])
 
     def test_unsupported_type_is_reported_with_its_field(self) -> None:
         for hint in (set[str], list, dict[int, str], int | str, Any, Rights, Tree):
@@ -83,6 +84,36 @@ class TableTest(unittest.TestCase):
         self.assertEqual(self.ids("by_note('')"), [2**64 - 1])
         totals = "deltas('g').count(), deltas('g', True).sum()"
         self.assertEqual(self.evaluate(totals), (3, -(2**64)))
+
+    def test_decimals_and_timestamps_are_exact(self) -> None:
+        self.evaluate("[samples.insert(it) for it in SAMPLES]")
+        self.assertEqual(self.evaluate("str(prices('g').sum())"), "9999999999999999.98")
+        self.assertEqual(self.ids("samples_by_price('g', Decimal(0))"), [2**64 - 1])
+        for change, message in {
+            "price = Decimal('1.005')": "more than 2 decimal places",
+            "price = Decimal('NaN')": "expected a decimal",
+            "price = 0.1": "price: expected",
+            "paid_at = datetime(2030, 1, 1)": "needs a time zone",
+            "paid_at = 1800000000": "expected a timestamp",
+        }.items():
+            code = f"SAMPLES[0].{change}", "samples.update(SAMPLES[0])"
+            self.assertRaisesRegex(Fault, f"^InvalidError.*{message}", self.evaluate, *code)
+
+    def test_several_rows_and_some_fields_are_read(self) -> None:
+        self.book(3)
+        keys = [("f", 2), ("f", 9), ("f", 1)]
+        found = self.evaluate(f"[it and it.cents for it in bookings.get_many({keys})]")
+        self.assertEqual(found, [20, None, 10])
+        found = self.evaluate(f"bookings.get_fields({keys}, 'cents', 'id')")
+        self.assertEqual(found, [(20, 2), None, (10, 1)])
+        found = self.evaluate("list(by_price('f').fields('seat', 'id'))")
+        self.assertEqual(found, [(None, 2), (None, 1), (None, 0)])
+
+    def test_call_scans_1000_rows_of_ten_fields(self) -> None:
+        row = "Stock(1, n, 'x' * 24, 'A-17', 2, n, 0.5, True, Decimal('19.99'), SAMPLES[2].paid_at)"
+        for start in range(0, 1000, 250):
+            self.evaluate(f"[stocks.insert({row}) for n in range({start}, {start + 250})]")
+        self.assertEqual(self.evaluate("sum(it.quantity for it in stocks.scan(1))"), 2000)
 
     def test_sum_can_exceed_64_bits(self) -> None:
         for delta in (2**63 - 1, -(2**63)):
@@ -192,15 +223,15 @@ class TableTest(unittest.TestCase):
         descriptor_key, descriptor = self.evaluate(find, "it.key, store.get_json(it.key)")
         descriptor |= {"version": 1, "indexes": [], "fields": schema["previous"]["fields"]}
         self.book(1)
-        (key,) = [it.key for it in self.shard.scan() if b"cents" in it.item.value]
-        self.shard.put_as(key, {"$": 1, "flight": "f", "id": 0, "dollars": 3})
+        (key,) = [it.key for it in self.shard.scan() if b"/row/" in it.key]
+        self.shard.put(key, b"\x01" + formats.encode_record(["f", 0, 3])[3:])
         self.shard.put(descriptor_key, json.dumps(descriptor))
         read = "[bookings.get('f', 0), *(it := bookings.scan('f')), it.first(), *it.page(1)[0]]"
         self.assertEqual(self.call("evaluate", read), repr([rows.Booking("f", 0, 300)] * 4))
 
     def test_migration_export_converts_a_batch(self) -> None:
-        record = formats.encode_record(["booking", [["f", 1, 2], ["g", 3, 4]]])
-        prefix, request = record[:3], record[3:]
+        prefix = formats.encode_record(None)[:3]
+        request = b'\4\0\0\0["booking", [["f", 1, 2], ["g", 3, 4]]]'
         response = self.evaluate(f"aspen_guest._entry.WitWorld.aspen_migrate({request!r})")
         migrated = formats.decode_record(prefix + response)
         self.assertEqual(migrated, [["f", 1, 200, None], ["g", 3, 400, None]])

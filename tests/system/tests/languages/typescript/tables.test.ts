@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 
-import { decodeItem, encodeItem } from './aspen-guest/record.ts';
+import { encodeItem } from './aspen-guest/record.ts';
 import { aspenMigrate } from './aspen-guest/tables.ts';
 import { Harness } from './aspen-guest/testing.ts';
 import * as tables from './tables.ts';
@@ -34,7 +34,7 @@ async function booked(): Promise<Harness> {
 }
 
 test('shared rows are stored as Rust stores them', async () => {
-  assert.deepEqual(schemaOf('sample'), vector.schema);
+  assert.deepEqual(schemaOf('sample'), { ...vector.schema, encoding: 'json' });
   const shard = new Harness();
   await shard.call('evaluate', 'for (const row of tables.sampleRows) tables.samples.insert(row)');
   const stored = shard.scan().map(({ key, item }) => ({ key: hex(key), value: hex(item.value) }));
@@ -51,6 +51,44 @@ test('shared rows are read as Rust wrote them', async () => {
     tables.sampleRows,
   );
   assert.equal(await run(shard, ({ samples }) => samples.deltas('g', true).sum()), -(2n ** 64n));
+});
+
+test('decimals are exact', async () => {
+  const shard = new Harness();
+  await shard.call('evaluate', 'for (const row of tables.sampleRows) tables.samples.insert(row)');
+  const sum = await shard.call('evaluate', `tables.samples.prices('g').sum()`);
+  assert.equal(sum, '9999999999999999.98');
+  const update = (change: string) =>
+    shard.call('evaluate', `tables.samples.update({ ...tables.sampleRows[0], ${change} })`);
+  await assert.rejects(update(`price: '1.005'`), /more than 2 decimal places/);
+  await assert.rejects(update('price: 0.1'), /price: expected/);
+  await assert.rejects(update('paidAt: 1800000000000'), /paid_at: expected/);
+});
+
+test('several rows and some fields are read', async () => {
+  const found = await run(await booked(), ({ bookings }) => {
+    const keys = [2n, 9n, 1n].map((id) => ['f', id] as const);
+    return [
+      bookings.getMany(keys).map((row) => row?.cents ?? 0),
+      bookings.getFields(keys, 'cents').map((row) => row ?? 0),
+      bookings.byStatus('f').fields('cents', 'id').first(),
+    ];
+  });
+  assert.deepEqual(found, [[20, 0, 10], [{ cents: 20 }, 0, { cents: 10 }], { cents: 20, id: 2n }]);
+});
+
+test('call scans 1,000 rows of ten fields', async () => {
+  const shard = new Harness();
+  const insert: Work<void> = ({ stocks }, start) => {
+    for (let item = start; item < start + 100; item += 1) stocks.insert({ depot: 'f', item });
+  };
+  for (let start = 0; start < 1000; start += 100) await run(shard, insert, start);
+  const sum = await run(shard, ({ stocks }) => {
+    let sum = 0;
+    for (const row of stocks.scan('f')) sum += row.quantity;
+    return sum;
+  });
+  assert.equal(sum, 2000);
 });
 
 test('omitted fields get their defaults, and an empty option stays empty', async () => {
@@ -151,19 +189,19 @@ test('rejected operation throws a typed error and writes nothing', async () => {
 });
 
 test('rows of the previous version are converted by reads and for an upload', async () => {
-  const { previous, ...schema } = schemaOf('passenger');
+  const { previous, encoding, ...schema } = schemaOf('passenger');
   const { fields } = previous;
   const shard = new Harness();
   // This replaces shard 0's descriptor with the one that a historical query would read.
-  const counters = { version: 1, revision: 1, epoch: 1, since: 1, last_field_id: 2 };
+  const counters = { version: 1, revision: 1, epoch: 1, since: 1 };
   const descriptor = { ...schema, ...counters, state: 'ready', fields };
   shard.putJson('@table/passenger/schema/{168}', descriptor);
-  shard.putAs('@table/passenger/row/{f}', { $: 1n, id: 'f', name: 'Ann Lee' });
+  shard.put('@table/passenger/row/{f}', Uint8Array.of(1, ...encodeItem(['f', 'Ann Lee'])));
   const row = { id: 'f', names: ['Ann', 'Lee'], miles: 0n };
   const rows = await run(shard, ({ passengers }) => [passengers.get('f'), ...passengers.scan('f')]);
   assert.deepEqual(rows, [row, row]);
-  const output = aspenMigrate(encodeItem(['passenger', [['f', 'Ann Lee']]]));
-  assert.deepEqual(decodeItem(output), [Object.values(row)]);
+  const output = aspenMigrate(Buffer.from('\x04\0\0\0["passenger", [["f", "Ann Lee"]]]'));
+  assert.deepEqual(output, encodeItem([Object.values(row)]));
 });
 
 test('misuse of the API is reported', async () => {

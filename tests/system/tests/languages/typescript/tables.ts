@@ -16,12 +16,16 @@ export const samples = table('sample', {
     flag: t.bool,
     note: t.option(t.string),
     blob: t.bytes,
-    status: t.enum('Held', 'Waiting'),
+    status: t.enum('held', 'waiting'),
     labels: t.list(t.string),
     scores: t.map(t.s32),
     pair: t.tuple(t.u8, t.string),
     place: t.record({ y: t.f32, x: t.s16 }),
-    payment: t.variant({ Cash: null, Card: t.u64 }),
+    payment: t.variant({ cash: null, card: t.u64 }),
+    price: t.decimal(18, 2),
+    rate: t.decimal(),
+    paidAt: t.timestamp,
+    token: t.uuid,
   },
   tag: 'group',
   key: ['id'],
@@ -29,21 +33,27 @@ export const samples = table('sample', {
     by_ratio: { index: ['status', 'ratio'], descending: ['ratio'] },
     by_note: { unique: ['note'], global: true },
     deltas: { sum: 'delta', by: ['flag'] },
+    by_price: { index: ['price', 'paidAt', 'token'] },
+    prices: { sum: 'price' },
   },
 });
 
 // prettier-ignore
 export const sampleRows: RowOf<typeof samples>[] = [
   { group: 'g', id: 1800000000000n, delta: -(2n ** 63n), small: 0, ratio: 2, flag: true,
-    note: undefined, blob: Uint8Array.of(), status: 'Held', labels: [''], scores: {},
-    pair: [0, ''], place: { y: 0.5, x: -1 }, payment: { tag: 'Cash' } },
+    note: undefined, blob: Uint8Array.of(), status: 'held', labels: [''], scores: {},
+    pair: [0, ''], place: { y: 0.5, x: -1 }, payment: { tag: 'cash' }, price: '-0.01',
+    rate: '1.50', paidAt: -62135596800000000n, token: '00000000-0000-0000-0000-000000000000' },
   { group: 'g', id: 9007199254740993n, delta: -(2n ** 63n), small: 4294967295, ratio: -0,
-    flag: true, note: 'é}\0', blob: Uint8Array.of(0, 255), status: 'Waiting', labels: [],
+    flag: true, note: 'é}\0', blob: Uint8Array.of(0, 255), status: 'waiting', labels: [],
     scores: { b: 1, a: -1 }, pair: [255, 'x'], place: { y: 2, x: 0 },
-    payment: { tag: 'Card', val: 9007199254740993n } },
+    payment: { tag: 'card', val: 9007199254740993n }, price: '9999999999999999.99',
+    rate: '7.9228162514264337593543950335', paidAt: 253402300799999999n,
+    token: '0190b5a0-7d7d-7000-8000-0000000000ff' },
   { group: 'g', id: 2n ** 64n - 1n, delta: 1n, small: 7, ratio: NaN, flag: false, note: '',
-    blob: Uint8Array.of(0x7d), status: 'Waiting', labels: ['a', 'b'], scores: {}, pair: [1, 'y'],
-    place: { y: -1, x: 1 }, payment: { tag: 'Cash' } },
+    blob: Uint8Array.of(0x7d), status: 'waiting', labels: ['a', 'b'], scores: {}, pair: [1, 'y'],
+    place: { y: -1, x: 1 }, payment: { tag: 'cash' }, price: '0.00', rate: '-3', paidAt: -1n,
+    token: 'ffffffff-ffff-ffff-ffff-ffffffffffff' },
 ];
 
 /** Defaults that JSON cannot represent directly, and nested options. */
@@ -59,6 +69,23 @@ export const settings = table('setting', {
   },
   tag: 'id',
   indexes: { total: { sum: 'big' } },
+});
+
+export const stocks = table('stock', {
+  fields: {
+    depot: t.string,
+    item: t.u32,
+    name: t.string.default('x'.repeat(24)),
+    shelf: t.string.default('A-17'),
+    quantity: t.s32.default(2),
+    sold: t.s64.default(100_000n),
+    weight: t.f64.default(0.5),
+    isActive: t.bool.default(true),
+    price: t.decimal(10, 2).default('19.99'),
+    countedAt: t.timestamp.default(1_800_000_000_000_000n),
+  },
+  tag: 'depot',
+  key: ['item'],
 });
 
 /** Never called: the build fails if the compiler accepts one of the marked lines. */

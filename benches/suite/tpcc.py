@@ -1,0 +1,164 @@
+"""Compares Aspen with PostgreSQL on the workload derived from TPC-C (`examples/tpcc`).
+
+Both stores are loaded once and then take turns; a turn starts when both are idle. A run fails unless
+the consistency conditions hold at its end, and the tables have exactly the acknowledged orders and
+payments.
+"""
+
+import os
+import signal
+import sys
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import peers
+import stores
+from stores import expect
+from system import ROOT, Failure, log, run
+
+EXAMPLE = ROOT / "examples/tpcc"
+TABLES = "warehouse district customer history new_order orders order_line item stock".split()
+
+
+class Aspen(stores.Aspen):
+    CLIENTS = [(16, 1), (64, 1), (256, 1)]
+
+    def populate(self, files):
+        """Starts and loads the store. Returns its version, its rows and their size on one node."""
+        version, _ = self.start(self.options.shards)
+        run(self.options.aspen, "build", EXAMPLE, "-o", files / "tpcc.wasm")
+        self.cli("upload", files / "tpcc.wasm", "--name", "tpcc")
+        rows = sum(self.cli("table", "import", it, files / f"{it}.csv")["written"] for it in TABLES)
+        # A graceful shutdown flushes the memtables.
+        self.stop(1, signal.SIGTERM)
+        size = sum(it.stat().st_size for it in self.directory.glob("1/**/state*.db*"))
+        self.start_node(1)
+        self.wait("the restart", self.is_settled)
+        return version, rows, size
+
+    def export(self, table):
+        words = ("--connect", self.address(), "table", "export", table, "--csv")
+        return run(self.options.aspen, *words)
+
+    def kill_leader(self):
+        """Kills and restarts the leader of the busiest shard."""
+        time.sleep(self.options.seconds / 3)
+        node = max(self.cli("status"), key=lambda row: row["applied"])["leader"]
+        log(f"killing node {node}")
+        self.stop(node, signal.SIGKILL)
+        time.sleep(self.options.seconds / 6)
+        self.start_node(node)
+
+
+class Postgres(stores.Postgres):
+    CLIENTS = [(4, 4), (8, 4), (8, 8), (16, 16), (32, 32)]
+
+    def populate(self, files):
+        version, _ = self.start()
+        self.sql((ROOT / "benches/peers/tpcc.sql").read_text())
+        rows = 0
+        for table in TABLES:
+            only = "WHERE warehouse = 1" if table == "item" else ""
+            copy = f"COPY {table} FROM '{files / table}.csv' (FORMAT csv, HEADER match) {only}"
+            rows += int(self.sql(copy).split()[-1])
+        self.sql("VACUUM ANALYZE")
+        self.sql("CHECKPOINT")
+        size = self.sql("SELECT " + " + ".join(f"pg_total_relation_size('{it}')" for it in TABLES))
+        return version, rows, int(size)
+
+    def export(self, table):
+        return self.sql(f"COPY {table} TO STDOUT (FORMAT csv, HEADER)")
+
+
+def measure(options, directory):
+    if options.kill and options.replicas < 3:
+        raise Failure("--kill requires --replicas 3")
+    peers.install_peers(options)
+    files = directory / "population"
+    log("generating the population")
+    scale = ("--warehouses", options.warehouses, "--percent", options.percent)
+    run(sys.executable, EXAMPLE / "populate.py", files, *scale)
+    with (
+        Aspen(directory / "aspen", options, options.replicas, 2) as aspen,
+        Postgres(directory / "postgres", options, options.replicas, 2) as postgres,
+    ):
+        results = {}
+        for store in (aspen, postgres):
+            log(f"loading {store.NAME}")
+            version, rows, size = store.populate(files)
+            log(f"  {rows:,} rows, {size / rows:.0f} bytes each")
+            store.commits, store.turns = Counter(), 0
+            results[store] = dict(store=store.NAME, version=version, rows=rows, bytes=size, runs=[])
+        for store, result in results.items():
+            result["trials"] = [turn(results, store, options.mix, it, 0.3) for it in store.CLIENTS]
+            result["clients"] = max(result["trials"], key=lambda it: it["rate"])["clients"]
+        for _ in range(options.rounds):
+            for mix, share in ((options.mix, 1), ("stock-level", 0.2)):
+                for store, result in results.items():
+                    result["runs"].append(turn(results, store, mix, result["clients"], share))
+        if options.kill:
+            with ThreadPoolExecutor() as pool:
+                killed = pool.submit(aspen.kill_leader)
+                drive(aspen, options.mix, results[aspen]["clients"], 1)
+                killed.result()
+        for store in results:
+            audit(store, files)
+    settings = ("warehouses", "percent", "replicas", "shards", "mix", "rounds")
+    return {it: getattr(options, it) for it in settings} | {"stores": list(results.values())}
+
+
+def turn(both, store, mix, clients, share):
+    """Runs one store, and counts its CPU time until it is idle again."""
+    wait_until_idle(both)
+    before = cpu_seconds(store)
+    result = drive(store, mix, clients, share)
+    wait_until_idle([store])
+    commits = sum(it["commits"] for it in result["functions"].values())
+    cpu_ms = round(1000 * (cpu_seconds(store) - before) / commits, 3)
+    log(f"{store.NAME:10} {mix:11} {clients[0]:3} terminals {result['rate']:6,}/s {cpu_ms} ms CPU")
+    return result | dict(mix=mix, clients=clients, cpu_ms=cpu_ms)
+
+
+def drive(store, mix, clients, share):
+    options = store.options
+    store.turns += 1
+    result = store.load(
+        "tpcc", mix=mix, warehouses=options.warehouses, percent=options.percent, seed=store.turns,
+        in_flight=clients[0], connections=clients[1], seconds=options.seconds * share)
+    for name, function in result["functions"].items():
+        store.commits[name.removeprefix("remote-")] += function["commits"]
+    return result
+
+
+def audit(store, files):
+    log(f"checking {store.NAME}")
+    initial = 300 * store.options.percent * store.options.warehouses
+    for table in TABLES[:-2]:
+        text = store.export(table)
+        (files / f"{table}.csv").write_text(text)
+        if function := {"orders": "new-order", "history": "payment"}.get(table):
+            expect(f"rows in {table}", text.count("\n"), initial + store.commits[function])
+    log("  " + run(sys.executable, EXAMPLE / "check.py", files))
+
+
+def cpu_seconds(store):
+    """Returns the CPU time of the servers and of their past and present children (see proc(5))."""
+    servers, ticks = {it.pid for it in store.processes.values()}, 0
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        try:
+            fields = stat.read_text().rpartition(")")[2].split()
+        except OSError:
+            continue
+        if servers & {int(stat.parent.name), int(fields[1])}:
+            ticks += sum(map(int, fields[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def wait_until_idle(all_stores):
+    for _ in range(120):
+        before = sum(map(cpu_seconds, all_stores))
+        time.sleep(0.5)
+        if sum(map(cpu_seconds, all_stores)) - before < 0.05:
+            return

@@ -1,0 +1,111 @@
+//! Decimals, timestamps and UUIDs: their ranges and their text.
+//!
+//! Guarantees that no conversion rounds. The libraries' own parsers drop excess digits.
+
+use std::ops::RangeInclusive;
+
+use chrono::{DateTime, SecondsFormat, Utc};
+pub use rust_decimal::Decimal;
+pub use uuid::Uuid;
+
+use crate::error::TableError;
+use crate::error::TableErrorKind::Invalid;
+
+/// A point in time. Aspen stores whole microseconds, in the years 1 to 9999.
+pub type Timestamp = DateTime<Utc>;
+
+/// The valid timestamps, in microseconds since 1970. Python's `datetime` has the same range.
+pub const TIMESTAMP_MICROS: RangeInclusive<i64> = -62_135_596_800_000_000..=253_402_300_799_999_999;
+
+/// The longest text of a decimal or a timestamp, including redundant zeros.
+const TEXT_BYTES_MAX: usize = 80;
+
+/// Parses a decimal such as `-19.99` or `1.5e3`, and keeps its scale.
+///
+/// # Errors
+/// `Invalid` if the text is malformed, or needs more than 96 bits or 28 decimal places.
+pub fn parse_decimal(text: &str) -> Result<Decimal, TableError> {
+    let parse = || {
+        let (digits, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+        fraction.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
+        let mantissa: i128 = [whole, fraction].concat().parse().ok()?;
+        let scale = fraction.len() as i32 - i32::from(exponent.parse::<i8>().ok()?);
+        let mantissa = mantissa.checked_mul(10_i128.checked_pow(scale.min(0).unsigned_abs())?)?;
+        Decimal::try_from_i128_with_scale(mantissa, scale.max(0) as u32).ok()
+    };
+    let parsed = (text.len() <= TEXT_BYTES_MAX).then(parse).flatten();
+    parsed.ok_or_else(|| expected("a decimal of up to 28 digits, such as 19.99", text))
+}
+
+/// Returns the same number with exactly `scale` decimal places.
+///
+/// # Errors
+/// `Invalid` if that would change it, or if it would have more than `precision` digits.
+pub fn rescale(number: Decimal, precision: u8, scale: u8) -> Result<Decimal, TableError> {
+    let shortest = number.normalize();
+    let Some(zeros) = u32::from(scale).checked_sub(shortest.scale()) else {
+        return Err(
+            Invalid.error(format!("{number} has more than {scale} decimal places; round it first"))
+        );
+    };
+    let mantissa = shortest.mantissa().checked_mul(10_i128.pow(zeros));
+    let mantissa = mantissa.filter(|it| it.unsigned_abs() < 10_u128.pow(precision.into()));
+    let scaled = mantissa.and_then(|it| Decimal::try_from_i128_with_scale(it, scale.into()).ok());
+    scaled.ok_or_else(|| {
+        Invalid.error(format!("{number} is too large for decimal({precision}, {scale})"))
+    })
+}
+
+/// Parses RFC 3339, or PostgreSQL's `2030-01-31 08:00:00+01`. An offset is required.
+///
+/// # Errors
+/// `Invalid` if the text is malformed, and as for [`to_micros`].
+pub fn parse_timestamp(text: &str) -> Result<Timestamp, TableError> {
+    let parse = |minutes| DateTime::parse_from_rfc3339(&[text, minutes].concat()).ok();
+    let time = (text.len() <= TEXT_BYTES_MAX).then(|| parse("").or_else(|| parse(":00"))).flatten();
+    let time = time.ok_or_else(|| expected("a timestamp such as 2030-01-31T08:00:00Z", text))?;
+    let fraction = text.split_once('.').map_or("", |(_, rest)| rest).bytes();
+    if fraction.take_while(u8::is_ascii_digit).skip(6).any(|digit| digit != b'0') {
+        return Err(expected("a timestamp in whole microseconds", text));
+    }
+    to_micros(time.to_utc()).map(|_| time.to_utc())
+}
+
+/// Returns the microseconds since 1970.
+///
+/// # Errors
+/// `Invalid` for a finer fraction, a leap second, or a year outside 1 to 9999.
+pub fn to_micros(time: Timestamp) -> Result<i64, TableError> {
+    let nanos = time.timestamp_subsec_nanos();
+    let wanted = match time.timestamp_micros() {
+        _ if !nanos.is_multiple_of(1_000) => "a timestamp in whole microseconds",
+        _ if nanos >= 1_000_000_000 => "a timestamp without a leap second",
+        micros if TIMESTAMP_MICROS.contains(&micros) => return Ok(micros),
+        _ => "a timestamp in the years 1 to 9999",
+    };
+    Err(expected(wanted, &format_timestamp(time)))
+}
+
+/// Returns the timestamp at this many microseconds since 1970, if it is in range.
+#[inline]
+pub fn from_micros(micros: i64) -> Option<Timestamp> {
+    DateTime::from_timestamp_micros(micros).filter(|_| TIMESTAMP_MICROS.contains(&micros))
+}
+
+/// Formats a timestamp as RFC 3339 in UTC.
+pub fn format_timestamp(time: Timestamp) -> String {
+    time.to_rfc3339_opts(SecondsFormat::AutoSi, true)
+}
+
+/// Parses a UUID in any case, with or without hyphens.
+///
+/// # Errors
+/// `Invalid` if the text is malformed.
+pub fn parse_uuid(text: &str) -> Result<Uuid, TableError> {
+    Uuid::try_parse(text).map_err(|_| expected("a UUID", text))
+}
+
+fn expected(what: &str, text: &str) -> TableError {
+    Invalid.error(format!("expected {what}, found \"{text:.TEXT_BYTES_MAX$}\""))
+}

@@ -1,0 +1,230 @@
+//! [`Scheduler`]: decides when a function call enters a shard's log or a background thread.
+//!
+//! A shard applies its log in order, so calls can be reordered only before they are proposed.
+//! Guarantees that a call waits at most [`QUEUE_WAIT`]; after that, it is not proposed and the
+//! client retries. Scheduling uses the local clock and never affects an outcome. `queues.rs` has
+//! the policy, and `docs/design/scheduling.md` the reasons for it.
+
+mod costs;
+mod queues;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::function::{Call, CallReport};
+use aspen_core::ids::{ComponentHash, Owner, ShardId};
+use aspen_core::sync::{Mutex, MutexGuard};
+use aspen_protocol::ErrorReply;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+pub use self::queues::Executor;
+
+use self::costs::{Costs, FunctionId};
+use self::queues::{Demand, Queues, Ticket};
+use crate::limits::{QUEUE_WAIT, SCHEDULER_SWEEP_INTERVAL, SCHEDULER_TICK};
+use crate::replication::LocalNode;
+
+/// A node's scheduler.
+pub struct Scheduler {
+    inner: Mutex<Inner>,
+    /// Signals that calls are waiting for time to pass.
+    throttled: Notify,
+}
+
+struct Inner {
+    costs: Costs,
+    queues: Queues,
+    waiters: BTreeMap<Ticket, oneshot::Sender<Permit>>,
+}
+
+/// Work in progress. Dropping the permit lets queued calls start.
+pub struct Permit {
+    scheduler: Arc<Scheduler>,
+    demand: Demand,
+}
+
+/// What the scheduler expects of a call.
+#[derive(Clone, Copy)]
+pub struct Estimate {
+    function: FunctionId,
+    /// The time that the call takes to run.
+    pub cost: Duration,
+    /// The component that last ran for this alias, if the function has run on this node.
+    pub component: Option<ComponentHash>,
+}
+
+/// A place in a queue, which is given up when dropped.
+struct Place<'a> {
+    scheduler: &'a Arc<Scheduler>,
+    ticket: Ticket,
+    demand: Demand,
+    permit: oneshot::Receiver<Permit>,
+}
+
+enum Arrival<'a> {
+    Started(Permit),
+    Queued(Place<'a>),
+    Full,
+}
+
+impl Default for Scheduler {
+    fn default() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let queues = Queues::new(cores as u32);
+        let inner = Inner { costs: Costs::default(), queues, waiters: BTreeMap::new() };
+        Self { inner: Mutex::new(inner), throttled: Notify::new() }
+    }
+}
+
+impl Scheduler {
+    /// Estimates a call from the same principal's earlier calls of the function.
+    pub fn estimate(&self, owner: Owner, call: &Call) -> Estimate {
+        let function = FunctionId::new(owner, call);
+        let inner = self.inner.lock();
+        let component = inner.costs.component(function);
+        Estimate { function, cost: inner.costs.estimate(function), component }
+    }
+
+    /// Waits until the calls of one principal may run together.
+    pub async fn admit(
+        self: &Arc<Self>,
+        owner: Owner,
+        executor: Executor,
+        calls: &[Estimate],
+    ) -> Result<Permit, ErrorReply> {
+        let permit = match self.arrive(owner, executor, calls) {
+            Arrival::Started(permit) => Some(permit),
+            Arrival::Queued(mut place) => {
+                Box::pin(timeout(QUEUE_WAIT, &mut place.permit)).await.ok().and_then(Result::ok)
+            }
+            Arrival::Full => None,
+        };
+        let reason = "too many function calls are queued; see `aspen function stats`";
+        permit.ok_or_else(|| ErrorReply::Unavailable { reason: reason.into() })
+    }
+
+    /// Like [`Self::admit`], but returns `None` instead of waiting.
+    pub fn try_admit(
+        self: &Arc<Self>,
+        owner: Owner,
+        executor: Executor,
+        calls: &[Estimate],
+    ) -> Option<Permit> {
+        match self.arrive(owner, executor, calls) {
+            Arrival::Started(permit) => Some(permit),
+            Arrival::Queued(mut place) => place.permit.try_recv().ok(),
+            Arrival::Full => None,
+        }
+    }
+
+    /// Records a request that needs a shard's log but runs no function. It never waits.
+    pub fn track(self: &Arc<Self>, owner: Owner, shard: ShardId) -> Permit {
+        let demand = Demand::plain(owner, Executor::Log(shard));
+        self.inner.lock().queues.start(Instant::now(), &demand);
+        Permit { scheduler: self.clone(), demand }
+    }
+
+    /// Records that a replica has applied an entry other than a call, possibly as a follower.
+    pub fn record_entry(&self, owner: Owner) {
+        self.inner.lock().queues.observe(owner, false);
+    }
+
+    /// Records a run of a function. A call that was refused has no report.
+    pub fn record_run(
+        &self,
+        owner: Owner,
+        call: &Call,
+        took: Duration,
+        report: Option<&CallReport>,
+    ) {
+        let function = FunctionId::new(owner, call);
+        let mut inner = self.inner.lock();
+        let is_runaway = inner.costs.record(function, took, report);
+        inner.queues.observe(owner, is_runaway);
+    }
+
+    /// Resumes throttled calls and expires unused state, until the node is dropped.
+    pub async fn run(self: Arc<Self>, node: Weak<LocalNode>) {
+        let mut swept = Instant::now();
+        loop {
+            if timeout(SCHEDULER_SWEEP_INTERVAL, self.throttled.notified()).await.is_ok() {
+                sleep(SCHEDULER_TICK).await;
+            }
+            if swept.elapsed() >= SCHEDULER_SWEEP_INTERVAL {
+                let Some(node) = node.upgrade() else { return };
+                let sync = Duration::from_micros(node.opener().log.commits().quantile(500));
+                swept = Instant::now();
+                let mut inner = self.inner.lock();
+                inner.queues.sweep(swept, sync + node.timing().round_trip());
+                inner.costs.age();
+            }
+            let backlogged = self.inner.lock().queues.backlogged();
+            backlogged.into_iter().for_each(|it| self.dispatch(self.inner.lock(), it));
+        }
+    }
+
+    fn arrive<'a>(
+        self: &'a Arc<Self>,
+        owner: Owner,
+        executor: Executor,
+        calls: &[Estimate],
+    ) -> Arrival<'a> {
+        let mut inner = self.inner.lock();
+        let mut demand = Demand::plain(owner, executor);
+        // A batch waits in the queue of its most expensive function.
+        if let Some(largest) = calls.iter().max_by_key(|call| call.cost) {
+            let cost = calls.iter().map(|call| call.cost).sum();
+            demand = Demand::calls(&inner.costs, executor, largest.function, cost);
+        }
+        if inner.queues.try_start(Instant::now(), &demand) {
+            return Arrival::Started(Permit { scheduler: self.clone(), demand });
+        }
+        let Some(ticket) = inner.queues.enqueue(demand) else { return Arrival::Full };
+        let (sender, permit) = oneshot::channel();
+        inner.waiters.insert(ticket, sender);
+        self.dispatch(inner, executor);
+        Arrival::Queued(Place { scheduler: self, ticket, demand, permit })
+    }
+
+    /// Starts as many of an executor's queued calls as possible.
+    fn dispatch(self: &Arc<Self>, mut guard: MutexGuard<'_, Inner>, executor: Executor) {
+        let Inner { costs, queues, waiters } = &mut *guard;
+        let (started, is_throttled) = queues.dispatch(Instant::now(), costs, executor);
+        let started: Vec<_> =
+            started.into_iter().map(|(ticket, demand)| (waiters.remove(&ticket), demand)).collect();
+        // An undelivered permit takes the lock when it is dropped.
+        drop(guard);
+        if is_throttled {
+            self.throttled.notify_one();
+        }
+        for (sender, demand) in started {
+            let permit = Permit { scheduler: self.clone(), demand };
+            drop(sender.map(|sender| sender.send(permit)));
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        if is_injected(Bug::LeakedPermit) {
+            return;
+        }
+        let mut inner = self.scheduler.inner.lock();
+        if inner.queues.finish(Instant::now(), &self.demand) {
+            self.scheduler.dispatch(inner, self.demand.executor);
+        }
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut inner = self.scheduler.inner.lock();
+        if inner.waiters.remove(&self.ticket).is_some() {
+            inner.queues.remove(self.ticket, &self.demand);
+            self.scheduler.dispatch(inner, self.demand.executor);
+        }
+    }
+}
