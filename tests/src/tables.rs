@@ -237,9 +237,11 @@ fn under<'a>(items: &'a [Item], part: &str) -> impl Iterator<Item = (&'a [u8], &
 }
 
 /// Returns the fields of a row by name, unless it has an earlier version.
-fn stored_row(table: &Descriptor, mut stored: &[u8]) -> Option<Value> {
-    let epoch = integer(&Value::take(&mut stored).unwrap());
-    let values = Value::decode(stored).unwrap().into_list().unwrap();
+fn stored_row(table: &Descriptor, stored: &[u8]) -> Option<Value> {
+    // The prefix makes an array of the two items.
+    let mut items = Value::decode(&[&[0x82], stored].concat()).unwrap().into_list().unwrap();
+    let values = items.remove(1).into_list().unwrap();
+    let epoch = integer(&items[0]);
     let names = table.fields.iter().map(|field| field.name.clone());
     (epoch >= table.since.into()).then(|| Value::Map(names.zip(values).collect()))
 }

@@ -60,7 +60,10 @@ fn wit() -> Vec<Phrase> {
             "memory costs nothing up to {}, and {} per page of {} beyond",
             vec![bytes(FREE_MEMORY_BYTES), n(MEMORY_PAGE_FUEL), bytes(WASM_PAGE_BYTES)],
         ),
-        ("and {} per value in its input", vec![n(TABLE_VALUE_FUEL)]),
+        (
+            "{} per field of each row, and {} per value",
+            vec![n(TABLE_FIELD_FUEL), n(TABLE_VALUE_FUEL)],
+        ),
         ("costs {} per byte of the registered schema", vec![n(SCHEMA_BYTE_FUEL)]),
         (
             "A key is 1 to {} bytes, a value 0 to {} bytes.",
@@ -156,10 +159,8 @@ fn documents_on_functions() -> Vec<Phrase> {
         ("keeps its parts for {} minutes", vec![n(UPLOAD_IDLE_MS / 60_000)]),
         ("the last {} of each shard", vec![bytes(CALL_LOG_BYTES_MAX)]),
         ("most {} of the keys that the call read", vec![n(QUERY_READS_MAX)]),
-        (
-            "took more than {} ms of a node's time and {} fuel",
-            vec![n(node("HEAVY_TIME")), n(node("HEAVY_FUEL"))],
-        ),
+        ("keeps about {} ms of function time", vec![n(node("LOG_WORK"))]),
+        ("raise it up to {}", vec![n(ALIAS_FUEL_MAX)]),
     ]
 }
 

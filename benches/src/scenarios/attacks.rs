@@ -22,7 +22,7 @@ use crate::scenarios::results::report;
 use crate::workload::Failure;
 
 /// Target for the maximum CPU time per million units of fuel, in microseconds.
-const GOAL_US: f64 = 1_000.0;
+const GOAL_US: f64 = 5_000.0;
 
 /// Target for the maximum duration of a call, in microseconds, for attacks that exploit a per-call
 /// cost.

@@ -1,7 +1,7 @@
 //! `#[derive(Column)]` and `#[derive(Row)]`: the types of fields, and a row's list of fields.
 //!
-//! Guarantees that cases and nested fields have the names that a client derives from their WIT, so a
-//! value looks the same in a row and in a function's result.
+//! Guarantees that cases and nested fields have the names that a client derives from their WIT, so
+//! a value looks the same in a row and in a function's result.
 
 use heck::{ToKebabCase, ToSnakeCase};
 use proc_macro2::TokenStream;

@@ -45,8 +45,8 @@ pub trait Column: Sized {
     }
 }
 
-/// A value that selects by a field of type `T`: a `T`, a `&T`, a `&str` for a `String`, or a `&[u8]`
-/// for a `Vec<u8>`.
+/// A value that selects by a field of type `T`: a `T`, a `&T`, a `&str` for a `String`, or a
+/// `&[u8]` for a `Vec<u8>`.
 pub trait Argument<T> {
     #[doc(hidden)]
     fn write(self, out: &mut Encoder);

@@ -128,7 +128,8 @@ impl<T: Table, Next, P: Projection<T>> Select<T, Next, P> {
         (rows, self.state.cursor.filter(|_| !is_done))
     }
 
-    /// Returns the next row. `wanted` is the number of rows to be read, unless this is an iteration.
+    /// Returns the next row. `wanted` is the number of rows to be read, unless this is an
+    /// iteration.
     #[inline]
     fn read(&mut self, wanted: Option<u32>) -> Option<P::Output> {
         let page = &self.state.page;
@@ -185,8 +186,8 @@ impl<T: Table, Next, P: Projection<T>> Iterator for Select<T, Next, P> {
 }
 
 impl<T: Table, F: Summand, Next> Select<Groups<T, F>, Next> {
-    /// Returns the sum over the selected groups: an `i128` or a `Decimal`. A `#[count]` does not have
-    /// this method.
+    /// Returns the sum over the selected groups: an `i128` or a `Decimal`. A `#[count]` does not
+    /// have this method.
     pub fn sum(self) -> F::Sum {
         self.total(|_, rest| F::sum(rest))
     }

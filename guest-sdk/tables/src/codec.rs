@@ -40,7 +40,25 @@ const OFFSET_BYTES: usize = 4;
 impl Type {
     /// Takes one value off `input` without allocating. Returns `None` unless it has this type and
     /// the stored encoding.
+    #[inline]
     pub fn skip(&self, input: &mut &[u8]) -> Option<()> {
+        // Most values are short strings and small integers.
+        let (head, length) = match (self, &**input) {
+            (Self::String, [head @ 0x60..0x78, ..]) => (1, usize::from(head & 31)),
+            (Self::String, [0x78, length @ (24..), ..]) => (2, usize::from(*length)),
+            (Self::U32 | Self::U64 | Self::S32 | Self::S64, bytes) => match bytes {
+                [0..24, ..] => (1, 0),
+                [24, (24..), ..] => (2, 0),
+                [25, (1..), ..] => (3, 0),
+                _ => return self.skip_any(input),
+            },
+            _ => return self.skip_any(input),
+        };
+        let text = &input.split_off(..head + length)?[head..];
+        (text.is_ascii() || str::from_utf8(text).is_ok()).then_some(())
+    }
+
+    fn skip_any(&self, input: &mut &[u8]) -> Option<()> {
         let token = canonical(input)?;
         let is_valid = match (self.required(), token) {
             (_, Token::Null) => matches!(self, Self::Option(_)),
@@ -270,4 +288,39 @@ fn canonical<'a>(input: &mut &'a [u8]) -> Option<Token<'a>> {
     let mut shortest = vec![];
     token.write(&mut shortest);
     (shortest == bytes).then_some(token)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::Schema;
+
+    /// Changes each byte of each value in the shared vectors, and reads it as every type.
+    #[test]
+    fn bytes_pass_the_check_exactly_if_they_are_the_stored_encoding() {
+        let vectors = concat!(env!("CARGO_MANIFEST_DIR"), "/../table-vectors.json");
+        let vectors: serde_json::Value = std::fs::read_to_string(vectors).unwrap().parse().unwrap();
+        let fields = Schema::parse(vectors["schema"].to_string().as_bytes()).unwrap().fields;
+        for field in &fields {
+            let value = field.ty.parse_json(&vectors["rows"][1][&field.name]).unwrap();
+            let mut valid = vec![];
+            field.ty.write(&value, &mut valid);
+            assert!(check(&field.ty, &valid), "{}", field.name);
+            assert!((0..valid.len()).all(|length| !check(&field.ty, &valid[..length])));
+            for (at, byte) in (0..valid.len()).flat_map(|at| (0..=255).map(move |it| (at, it))) {
+                let mut changed = [&valid[..], &[1; 40]].concat();
+                changed[at] = byte;
+                fields.iter().for_each(|other| _ = check(&other.ty, &changed));
+            }
+        }
+    }
+
+    fn check(ty: &Type, bytes: &[u8]) -> bool {
+        let mut stored = vec![];
+        let is_valid = ty.take(&mut &*bytes).map(|value| ty.write(&value, &mut stored)).is_ok();
+        let expected = bytes.strip_prefix(&stored[..]).filter(|_| is_valid);
+        let mut rest = bytes;
+        assert_eq!(ty.skip(&mut rest).map(|()| rest), expected, "{ty} {bytes:x?}");
+        expected.inspect(|_| Output::new(Encoding::Json).stored(ty, &stored)).is_some()
+    }
 }

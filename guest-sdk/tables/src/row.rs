@@ -2,8 +2,8 @@
 //!
 //! A row is two CBOR items: the descriptor's epoch at the time of the write, and an array of values
 //! (`codec.rs`). A field's id is its position in the descriptor, which never changes within a
-//! version. Guarantees that a `Row` has one well-typed value per field; fields added since the write
-//! have their defaults. Values are decoded only when they are needed.
+//! version. Guarantees that a `Row` has one well-typed value per field; fields added since the
+//! write have their defaults. Values are decoded only when they are needed.
 
 use std::ops::Range;
 

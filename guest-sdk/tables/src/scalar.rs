@@ -109,3 +109,34 @@ pub fn parse_uuid(text: &str) -> Result<Uuid, TableError> {
 fn expected(what: &str, text: &str) -> TableError {
     Invalid.error(format!("expected {what}, found \"{text:.TEXT_BYTES_MAX$}\""))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decimal_is_parsed_exactly_or_rejected() {
+        for (text, exact) in [("1.50", "1.50"), ("-.5", "-0.5"), ("1.5E+3", "1500"), ("-0", "0")] {
+            assert_eq!(parse_decimal(text).unwrap().to_string(), exact);
+        }
+        let long = format!("0.{}", "3".repeat(29));
+        for text in ["", ".", ".-5", "1_0", "NaN", "1e29", "1e-29", "1e127", "1 ", &long] {
+            assert!(parse_decimal(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn timestamp_is_parsed_exactly_or_rejected() {
+        for text in ["1970-01-01 01:00:00.000001+01", "1970-01-01T00:00:00.000001000Z"] {
+            assert_eq!(parse_timestamp(text).unwrap().timestamp_micros(), 1);
+        }
+        for text in [
+            "2030-01-01T00:00:00",
+            "2030-01-01T00:00:00.0000000001Z",
+            "2016-12-31T23:59:60Z",
+            "0001-01-01T00:00:00+01:00",
+        ] {
+            assert!(parse_timestamp(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! [`Rows`]: shows the rows of tables wherever a command prints raw keys and values.
 //!
-//! A stored row has no field names, so its table's descriptor is read first. Without one, for example
-//! offline or without permission, a row is shown as an array of its stored values.
+//! A stored row has no field names, so its table's descriptor is read first. Without one, for
+//! example offline or without permission, a row is shown as an array of its stored values.
 
 use std::collections::BTreeMap;
 

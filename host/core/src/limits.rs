@@ -108,15 +108,15 @@ pub const VAL_DEPTH_MAX: usize = 32;
 /// Maximum number of values in one encoded argument list. Each element of a list counts as a value.
 pub const VAL_NODES_MAX: usize = 1 << 16;
 
-/// Maximum fuel per call. This corresponds to at most 100 ms of CPU time for any guest, as measured
-/// by `aspen-load attacks`.
+/// Maximum fuel per call. An administrator can change it for an alias. Ordinary code uses it in
+/// less than 100 ms; code that only misses the CPU cache can take five times as long.
 pub const CALL_FUEL_MAX: u64 = 100_000_000;
 
 /// Maximum linear memory per call. Touching all of it costs about 6 ms in page faults.
 pub const GUEST_MEMORY_BYTES_MAX: usize = 16 << 20;
 
-/// Maximum fuel per call for a large component, corresponding to at most half a second of CPU time.
-/// An interpreter uses a hundred times as much fuel as compiled code for the same work.
+/// Maximum fuel per call for a large component. An interpreter uses a hundred times as much fuel
+/// as compiled code for the same work.
 pub const LARGE_CALL_FUEL_MAX: u64 = 500_000_000;
 
 /// The highest fuel limit that an administrator can give an alias. An infinite loop then blocks its

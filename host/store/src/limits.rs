@@ -194,6 +194,13 @@ pub const MEMTABLE_BUDGET_BYTES_MAX: u64 = 512 << 20;
 /// milliseconds, and a scan merges all runs: at most 20 in the largest memtable.
 pub const MEMTABLE_RUN_KEYS: usize = 131_072;
 
+/// Number of consecutive deleted keys after which a scan looks for a range to skip, or records one.
+/// Stepping over this many takes as long as a new search of the state file. Tests use few keys.
+pub const TOMBSTONE_RUN_MIN: usize = if cfg!(any(test, madsim)) { 2 } else { 8 };
+
+/// Maximum number of deleted ranges that a memtable remembers. All are dropped when it is reached.
+pub const RANGE_TOMBSTONES_MAX: usize = 4096;
+
 /// Size at which a shard's change sets are spilled from memory to a segment file. Each spill costs
 /// at least one fsync.
 pub const CHANGE_SPILL_BYTES: usize = 3 << 20;

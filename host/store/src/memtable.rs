@@ -14,6 +14,7 @@
 
 mod change_batch;
 mod change_tail;
+mod range_tombstones;
 mod record_cache;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use std::sync::{Arc, OnceLock};
 
 use aspen_core::ids::{ComponentHash, Name};
 use aspen_core::key::{Key, KeyRange};
+use aspen_core::sync::Mutex;
 use aspen_core::view::{Alias, Record};
 use bytes::Bytes;
 use indexmap::map::{Entry, IndexMap};
@@ -33,10 +35,11 @@ use crate::limits::{
 
 pub use change_batch::ChangeBatch;
 pub use change_tail::{ChangeBatches, ChangeTail};
+pub use range_tombstones::{RangeTombstones, successor};
 pub use record_cache::RecordCache;
 
 /// The writes from a run of consecutive entries.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Memtable {
     /// A value of `None` marks a deleted key.
     records: IndexMap<Key, Option<Record>, foldhash::quality::RandomState>,
@@ -46,6 +49,8 @@ pub struct Memtable {
     /// The index of the remaining records. The first scan or flush builds it, so writes do not pay
     /// for maintaining it unless the shard is scanned.
     last_run: OnceLock<SortedRun>,
+    /// Scans add to these, even while the memtable is shared.
+    pub range_tombstones: Mutex<RangeTombstones>,
     /// A value of `None` marks a removed component.
     pub components: BTreeMap<ComponentHash, Option<Bytes>>,
     /// A value of `None` marks a removed alias.
@@ -63,6 +68,9 @@ impl Memtable {
 
     /// Stores a write. Returns the size of the write that it replaces, or 0.
     pub fn insert(&mut self, key: Key, record: Option<Record>) -> usize {
+        if record.is_some() {
+            self.range_tombstones.get_mut().exclude(key.as_bytes());
+        }
         match self.records.entry(key) {
             Entry::Occupied(mut entry) => {
                 let replaced = entry.insert(record);
@@ -111,7 +119,9 @@ impl Memtable {
     fn absorb(&mut self, newer: Memtable) -> usize {
         self.components.extend(newer.components);
         self.aliases.extend(newer.aliases);
-        newer.records.into_iter().map(|(key, record)| self.insert(key, record)).sum()
+        let replaced = newer.records.into_iter().map(|(key, it)| self.insert(key, it)).sum();
+        self.range_tombstones.get_mut().absorb(newer.range_tombstones.into_inner());
+        replaced
     }
 
     fn sort_last_run(&self) -> SortedRun {
@@ -131,6 +141,20 @@ impl Memtable {
             from_fn(move || if reverse { keys.next_back() } else { keys.next() })
                 .map(|(key, at)| (key, &self.records[*at]))
         })
+    }
+}
+
+impl Clone for Memtable {
+    fn clone(&self) -> Self {
+        let range_tombstones = Mutex::new(self.range_tombstones.lock().clone());
+        Self {
+            records: self.records.clone(),
+            runs: self.runs.clone(),
+            last_run: self.last_run.clone(),
+            range_tombstones,
+            components: self.components.clone(),
+            aliases: self.aliases.clone(),
+        }
     }
 }
 

@@ -59,7 +59,7 @@ pub async fn load(client: &Client) -> Timestamp {
     let mut updated = class(0, "it's \"x\"");
     updated["unit_price"] = json!({"__proto__": [7, null]});
     import(client, "class", vec![updated]).await;
-    let last = primary_key("class", ROWS, &[-1, 300].map(FieldValue::from)).unwrap();
+    let last = primary_key("class", ROWS, [-1, 300].map(FieldValue::from)).unwrap();
     client.forced().delete(last).await.unwrap();
     client.tables().check("class", true).await.unwrap();
     client.functions().upload("tables", component("undeclared", 2)).await.unwrap();

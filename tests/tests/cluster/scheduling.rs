@@ -1,14 +1,15 @@
-//! Admission control on real clusters: slow functions do not block other requests, and still
-//! finish.
+//! Scheduling on real clusters: slow functions do not block other requests, and still finish.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use aspen_client::{Client, Error, GuestFault, ReadAt};
+use aspen_client::{Client, Error, ErrorKind, GuestFault, ReadAt};
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
 use bytes::Bytes;
 use tokio::task::JoinSet;
+
+use crate::tenants::tenant;
 
 /// The number of infinite loops kept in flight.
 const LOOPS: u64 = 12;
@@ -93,8 +94,7 @@ async fn check(how: How) {
     for _ in 0..CHEAP {
         ask(&client, how, "polite", "nod").await.unwrap();
     }
-    // A cheap call waits for at most one running loop, after which admission control delays the
-    // next loop.
+    // A cheap call waits for at most the loops that have already started.
     let between = loops.ended() - before;
     assert!(between <= 2 * CHEAP, "{between} loops while {CHEAP} cheap ones");
 
@@ -122,4 +122,57 @@ async fn cluster_loops_do_not_starve_cheap_queries() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_loops_do_not_starve_cheap_cross_shard_calls() {
     check(How::CrossShardCall).await;
+}
+
+/// A function that runs a loop `rounds` times.
+fn counter(rounds: u32) -> Bytes {
+    let step = "(local.tee 0 (i32.add (local.get 0) (i32.const 1)))";
+    let repeat = format!("(br_if 0 (i32.lt_u {step} (i32.const {rounds})))");
+    component("count", &format!("(local i32) (loop {repeat})"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_put_after_a_run_of_long_calls_makes_no_call_wait() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    client.functions().upload("work", counter(2_000_000)).await.unwrap();
+    for round in 0..50 {
+        if round >= 40 {
+            client.put("other", "1").await.unwrap();
+        }
+        ask(&client, How::Call, "work", "count").await.unwrap();
+    }
+    let statistics = client.functions().statistics().await.unwrap();
+    assert!(statistics[0].queue_micros.quantile(900) < 1_000, "{statistics:?}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_only_an_administrator_raises_the_fuel_limit_of_an_alias() {
+    let cluster = Cluster::with_shards(3, 2, Timing::default()).await;
+    let admin = cluster.client().await;
+    let client = tenant(&cluster, &admin, "team", &["deploy:*", "call:*"]).await.client;
+    let check = async |alias, fault: Option<GuestFault>| {
+        for how in [How::Call, How::Query, How::CrossShardCall] {
+            let error = ask(&client, how, alias, "count").await.err();
+            assert_eq!(error.map(|it| it.fault().unwrap().clone()), fault, "{alias}");
+        }
+    };
+    for alias in ["work", "other"] {
+        client.functions().upload(alias, counter(20_000_000)).await.unwrap();
+    }
+    let limit = Some(2_000_000_000);
+    let denied = client.functions().set_fuel_limit("work", limit).await.unwrap_err();
+    assert_eq!(denied.kind(), ErrorKind::PermissionDenied);
+    let excessive = admin.functions().set_fuel_limit("work", Some(u64::MAX)).await.unwrap_err();
+    assert_eq!(excessive.kind(), ErrorKind::InvalidArgument);
+    admin.functions().set_fuel_limit("work", limit).await.unwrap();
+    check("work", None).await;
+    check("other", Some(GuestFault::OutOfFuel)).await;
+    client.functions().upload("work", counter(20_000_001)).await.unwrap();
+    check("work", None).await;
+    admin.functions().set_fuel_limit("work", None).await.unwrap();
+    check("work", Some(GuestFault::OutOfFuel)).await;
+    cluster.equal_digests().await;
+    cluster.stop().await;
 }

@@ -2,11 +2,12 @@
 
 mod changes;
 mod dependents;
+mod order;
 
 use aspen_client::tables::{ImportMode, ProblemKind, Query, Row, Schema};
 use aspen_client::{
     AccessChange, Client, ComponentHash, Error, ErrorKind, GuestFault, Item, KeyRange, QuotaLimit,
-    ReadAt, ScanOptions, TransactionBuilder, WatchFrom,
+    ReadAt, ScanOptions, TransactionBuilder, Val, WatchFrom,
 };
 use aspen_core::placement::descriptor_key;
 use aspen_node::Timing;
@@ -141,8 +142,8 @@ async fn check_finds_and_repairs_each_kind_of_drift() {
         audit(&client).await.unwrap();
     }
     let first = stored(&client, "row/").await.remove(0).key;
-    let duplicate = [vec![("$".into(), 1.into())], named(row(1, "red", Some(2), 1))].concat();
-    forced.put(&first, Value::Map(duplicate).to_record()).await.unwrap();
+    let duplicate = [vec![1], Value::List(row(1, "red", Some(2), 1)).encode()].concat();
+    forced.put(&first, duplicate).await.unwrap();
     assert_eq!(check(true).await, [(DuplicateRow("by_code".into()), false), (ExtraEntry, true)]);
     forced.put(&first, "x").await.unwrap();
     assert!(matches!(check(true).await[0], (CorruptRow(_), false)));
@@ -201,7 +202,7 @@ async fn historical_reads_use_the_indexes_of_their_time() {
         )
     };
     let before = read().await;
-    assert_eq!((before.0.len(), before.1), (2, 45));
+    assert_eq!((before.0.len(), &before.1), (2, &45.into()));
     execute(&client, 1, Upsert, row(1, "blue", None, 100)).await.unwrap();
     tables.drop_index(ITEM, "by_color").await.unwrap();
     assert_eq!(stored(&client, "index/by_color/").await, []);
@@ -217,7 +218,7 @@ async fn historical_reads_use_the_indexes_of_their_time() {
     upload(&client, &extended).await.unwrap();
     upload(&client, &next).await.unwrap();
     let old = client.query(ITEM, "execute", "s1", &args(Get, key(1)), at).await.unwrap();
-    assert_eq!(output(old.value).to_string(), r#"[true,["s1",1,"red",1,1,null]]"#);
+    assert_eq!(output(old.value).to_string(), r#"{"previous":["s1",1,"red",1,1,null]}"#);
     cluster.stop().await;
 }
 
@@ -349,5 +350,31 @@ async fn cursor_of_another_selection_is_rejected() {
         query.after = Some(cursor.clone());
         assert_eq!(client.tables().scan(ITEM, &query, ReadAt::Latest).await.is_ok(), is_valid);
     }
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn malformed_row_from_a_function_is_a_typed_error() {
+    let (cluster, client) = start(&["by_color"], 0).await;
+    let valid = Value::List(row(1, "red", None, 500)).encode();
+    let replaced = |at: usize, bytes: &[u8]| [&valid[..at], bytes, &valid[at + 1..]].concat();
+    let insert = async |row: Vec<u8>| {
+        client.call(ITEM, "execute", "s1", &[Val::U32(Insert as u32), Val::Bytes(row.into())]).await
+    };
+    let truncated = (0..valid.len()).map(|length| valid[..length].to_vec());
+    for row in truncated.chain([
+        [&valid[..], &[0]].concat(),
+        replaced(0, &[0x84]),
+        replaced(0, &[0x9a, 0xff, 0xff, 0xff, 0xff]),
+        replaced(4, &[0x20]),
+        replaced(4, &[0x81; 10_000]),
+        replaced(6, &[0xff]),
+    ]) {
+        assert_fails(insert(row).await, ErrorKind::FunctionError, "");
+    }
+    assert_eq!(stored(&client, "row/").await, []);
+    // A longer encoding of a valid value is stored in its shortest form.
+    insert(replaced(4, &[0x19, 0, 1])).await.unwrap();
+    assert_eq!(stored(&client, "row/").await[0].record.value.as_bytes()[1..], valid);
     cluster.stop().await;
 }

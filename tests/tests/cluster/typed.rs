@@ -243,13 +243,17 @@ async fn check_values(client: &Client) {
         ratio: -0.0,
         flag: true,
         note: Some("é}\0".into()),
-        blob: vec![0, 255].into(),
+        blob: vec![0, 255],
         status: SampleStatus::Waiting,
         labels: vec![],
         scores: [("a".into(), -1), ("b".into(), 1)].into(),
         pair: (255, "x".into()),
         place: SamplePlace { x: 0, y: 2.0 },
         payment: SamplePayment::Card(id),
+        price: "9999999999999999.99".parse().unwrap(),
+        rate: "7.9228162514264337593543950335".parse().unwrap(),
+        paid_at: "9999-12-31T23:59:59.999999Z".parse().unwrap(),
+        token: "0190b5a0-7d7d-7000-8000-0000000000ff".parse().unwrap(),
     };
     assert_eq!(table.get("g", id, ReadAt::Latest).await.unwrap().unwrap(), want);
     assert_eq!(table.get("g", 1, ReadAt::Latest).await.unwrap(), None);

@@ -163,6 +163,7 @@ async fn components(set: &Path, store: &Store) {
     let first = client.functions().upload("bank", bank(set, 1)).await.unwrap();
     client.functions().upload("bank", bank(set, 2)).await.unwrap();
     client.functions().canary("bank", Some((first, 30))).await.unwrap();
+    client.functions().set_fuel_limit("bank", Some(200_000_000)).await.unwrap();
     let every = Some(Duration::from_millis(7 * DAY));
     let at = FirstRun::At(Timestamp::new(BASE + TIMER_AFTER));
     for tag in tags() {

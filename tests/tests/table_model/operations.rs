@@ -84,7 +84,8 @@ impl World {
     fn get_many(&mut self) {
         let schema = self.declaration();
         let keys = [(); 3].map(|()| vec![self.value("tag"), self.value("id")]);
-        let positions = [(); 2].map(|()| self.below(schema.fields.len()));
+        let last = 1 + self.below(schema.fields.len() - 1);
+        let positions = [last, self.below(last)];
         let input = [
             Value::List(keys.clone().map(Value::List).into()),
             Value::List(positions.map(|at| Value::from(at as u32)).into()),

@@ -1,6 +1,6 @@
 /**
  * Types for `client.component('tables')`, generated from the component
- * `sha256:de47b9c9e22cae5373947dda9676b99f3c53aed3cd8135b2fd67834971695171`.
+ * `sha256:f6083895192fbae8e31dd0f41819c3e318e33e0ce0a04d937829d026a76dccfd`.
  *
  * Do not edit. Regenerate with `aspen function client-gen --lang typescript`.
  */
@@ -24,8 +24,8 @@ export type ClassUnitPrice = {
 };
 
 export type SampleStatus =
-  | 'Held'
-  | 'Waiting';
+  | 'held'
+  | 'waiting';
 
 export type SamplePlace = {
   x: number;
@@ -33,8 +33,8 @@ export type SamplePlace = {
 };
 
 export type SamplePayment =
-  | { tag: 'Card'; val: bigint }
-  | { tag: 'Cash' };
+  | { tag: 'card'; val: bigint }
+  | { tag: 'cash' };
 
 export type ClassRow_ = {
   self: bigint;
@@ -101,10 +101,14 @@ export type SampleRow = {
   blob: Uint8Array;
   status: SampleStatus;
   labels: string[];
-  scores: { [key: string]: number };
+  scores: [string, number][];
   pair: [number, string];
   place: SamplePlace;
   payment: SamplePayment;
+  price: string;
+  rate: string;
+  paidAt: bigint;
+  token: string;
 };
 
 export type SampleTable = import('aspen').Table<
@@ -113,9 +117,11 @@ export type SampleTable = import('aspen').Table<
   {
     by_ratio: [group: string, status: SampleStatus, ratio: number];
     by_note: [note: string | undefined];
+    by_price: [group: string, price: string, paid_at: bigint, token: string];
   },
   {
     deltas: [group: string, flag: boolean];
+    prices: [group: string];
   }
 >;
 
@@ -126,11 +132,13 @@ export function sampleTable(client: import('aspen').Client): SampleTable {
     '{"name":"id","type":"u64"},{"name":"delta","type":"s64"},{"name":"small",' +
     '"type":"u32","default":7},{"name":"ratio","type":"f64"},{"name":"flag",' +
     '"type":"bool"},{"name":"note","type":{"option":"string"}},{"name":"blob",' +
-    '"type":"bytes"},{"name":"status","type":{"enum":["Held","Waiting"]}},' +
+    '"type":"bytes"},{"name":"status","type":{"enum":["held","waiting"]}},' +
     '{"name":"labels","type":{"list":"string"}},{"name":"scores",' +
     '"type":{"map":"s32"}},{"name":"pair","type":{"tuple":["u8","string"]}},' +
     '{"name":"place","type":{"record":{"x":"s16","y":"f32"}}},{"name":"payment",' +
-    '"type":{"variant":{"Card":"u64","Cash":null}}}],"key":["group","id"],' +
-    '"indexes":[]}';
+    '"type":{"variant":{"card":"u64","cash":null}}},{"name":"price",' +
+    '"type":{"decimal":[18,2]}},{"name":"rate","type":{"decimal":null}},' +
+    '{"name":"paid_at","type":"timestamp"},{"name":"token","type":"uuid"}],' +
+    '"key":["group","id"],"indexes":[]}';
   return client.table('sample', { schema });
 }

@@ -206,7 +206,7 @@ export class Client {
     transact<T>(work: (transaction: Transaction) => Promise<T>, options?: Abortable): Promise<T>;
     /**
      * Like {@link Client.transact}, for a client with an idempotency key. `args` identifies the
-     * request. The result of `work` is stored as JSON. A repeat runs `work`, discards its writes and
+     * request. The result of `work` is stored. A repeat runs `work`, discards its writes and
      * its result or error, and returns the stored result.
      *
      * @template T

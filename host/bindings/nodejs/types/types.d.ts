@@ -208,11 +208,13 @@ export type Range<T> = {
 export type Conditions<K> = K extends [infer First, ...infer Rest] ? readonly [NonNullable<First>, ...LaterConditions<Rest>] : readonly unknown[];
 export type LaterConditions<K> = K extends [infer Next, ...infer Rest] ? [] | [Range<Next>] | [Next, ...LaterConditions<Rest>] : [];
 /**
- * The number of rows in some groups, and the sum of a field over them (0 for a count).
+ * The number of rows in some groups, and the sum of a field over them.
+ *
+ * The sum is a bigint, the text of a decimal, or `undefined` for a count.
  */
 export type Total = {
     count: number;
-    sum: bigint;
+    sum: any;
 };
 /**
  * An insert, update or delete.

@@ -15,11 +15,13 @@ export function encodeArguments({ name, params }: Signature, values: readonly un
  */
 export function decodeResult(bytes: Buffer, type: Type | undefined): any;
 /**
- * Converts a WIT name to camel case: `unit-price` becomes `unitPrice`.
+ * Converts the name of a field or function to camel case: `unit-price` becomes `unitPrice`.
  *
  * @param {string} name
  */
 export function camel(name: string): string;
+/** Converts names to camel case, unless two would collide. @param {string[]} names */
+export function camels(names: string[]): string[];
 /**
  * A type as serialized by serde: `"U8"`, `{ "List": "U8" }`.
  */

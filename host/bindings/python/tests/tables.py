@@ -1,5 +1,5 @@
 """A typed client for `tables`, generated from the component
-`sha256:de47b9c9e22cae5373947dda9676b99f3c53aed3cd8135b2fd67834971695171`.
+`sha256:f6083895192fbae8e31dd0f41819c3e318e33e0ce0a04d937829d026a76dccfd`.
 
 Do not edit. Regenerate with `aspen function client-gen --lang python`.
 """
@@ -40,13 +40,13 @@ ClassAt = typing.Literal["2nd", "Self", "it's \"x\"", "self"]
 ClassUnitPrice = aspen.TypedDict("ClassUnitPrice", {"__proto__": list[typing.Optional[int]]})
 
 
-SampleStatus = typing.Literal["Held", "Waiting"]
+SampleStatus = typing.Literal["held", "waiting"]
 
 
 SamplePlace = aspen.TypedDict("SamplePlace", {"x": int, "y": float})
 
 
-SamplePayment = typing.Union[tuple[typing.Literal["Card"], int], typing.Literal["Cash"]]
+SamplePayment = typing.Union[tuple[typing.Literal["card"], int], typing.Literal["cash"]]
 
 
 ClassRow_ = aspen.TypedDict("ClassRow_", {
@@ -272,10 +272,14 @@ SampleRow = aspen.TypedDict("SampleRow", {
     "blob": bytes,
     "status": SampleStatus,
     "labels": list[str],
-    "scores": dict[str, int],
+    "scores": list[tuple[str, int]],
     "pair": tuple[int, str],
     "place": SamplePlace,
     "payment": SamplePayment,
+    "price": aspen.types.Decimal,
+    "rate": aspen.types.Decimal,
+    "paid_at": aspen.types.datetime,
+    "token": aspen.types.UUID,
 })
 
 _SCHEMA_sample = (
@@ -283,12 +287,14 @@ _SCHEMA_sample = (
     '{"name":"id","type":"u64"},{"name":"delta","type":"s64"},{"name":"small",'
     '"type":"u32","default":7},{"name":"ratio","type":"f64"},{"name":"flag",'
     '"type":"bool"},{"name":"note","type":{"option":"string"}},{"name":"blob",'
-    '"type":"bytes"},{"name":"status","type":{"enum":["Held","Waiting"]}},'
+    '"type":"bytes"},{"name":"status","type":{"enum":["held","waiting"]}},'
     '{"name":"labels","type":{"list":"string"}},{"name":"scores",'
     '"type":{"map":"s32"}},{"name":"pair","type":{"tuple":["u8","string"]}},'
     '{"name":"place","type":{"record":{"x":"s16","y":"f32"}}},{"name":"payment",'
-    '"type":{"variant":{"Card":"u64","Cash":null}}}],"key":["group","id"],'
-    '"indexes":[]}'
+    '"type":{"variant":{"card":"u64","cash":null}}},{"name":"price",'
+    '"type":{"decimal":[18,2]}},{"name":"rate","type":{"decimal":null}},'
+    '{"name":"paid_at","type":"timestamp"},{"name":"token","type":"uuid"}],'
+    '"key":["group","id"],"indexes":[]}'
 )
 
 
@@ -366,6 +372,33 @@ class SampleTable:
         """Selects a total by (group, flag)."""
         return self._table.total(group, flag, index="deltas", at=at)
 
+    def by_price(
+        self,
+        group: str | aspen.Omitted = ...,
+        price: aspen.Condition[aspen.types.Decimal] = ...,
+        paid_at: aspen.Condition[aspen.types.datetime] = ...,
+        token: aspen.Condition[aspen.types.UUID] = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.Iterator[SampleRow]:
+        """Selects rows by (group, price, paid_at, token)."""
+        return self._table.scan(
+            group,
+            price,
+            paid_at,
+            token,
+            index="by_price",
+            limit=limit,
+            reverse=reverse,
+            at=at,
+        )
+
+    def prices(self, group: str | aspen.Omitted = ..., *, at: aspen.ReadAt = None) -> aspen.Total:
+        """Selects a total by (group)."""
+        return self._table.total(group, index="prices", at=at)
+
 
 class AsyncSampleTable:
     """Reads and watches the table `sample`. See `aspen.AsyncTable`."""
@@ -440,3 +473,35 @@ class AsyncSampleTable:
     ) -> aspen.Total:
         """Selects a total by (group, flag)."""
         return await self._table.total(group, flag, index="deltas", at=at)
+
+    def by_price(
+        self,
+        group: str | aspen.Omitted = ...,
+        price: aspen.Condition[aspen.types.Decimal] = ...,
+        paid_at: aspen.Condition[aspen.types.datetime] = ...,
+        token: aspen.Condition[aspen.types.UUID] = ...,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        at: aspen.ReadAt = None,
+    ) -> typing.AsyncIterator[SampleRow]:
+        """Selects rows by (group, price, paid_at, token)."""
+        return self._table.scan(
+            group,
+            price,
+            paid_at,
+            token,
+            index="by_price",
+            limit=limit,
+            reverse=reverse,
+            at=at,
+        )
+
+    async def prices(
+        self,
+        group: str | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> aspen.Total:
+        """Selects a total by (group)."""
+        return await self._table.total(group, index="prices", at=at)

@@ -88,12 +88,13 @@ impl Functions<'_> {
         self.deploy(&to_name(name)?, component, percent, Some(to_name(source)?)).boxed().await
     }
 
-    /// Sets the fuel limit of the calls, queries, timers and migrations of an alias. `None` restores
-    /// the default. Later deployments keep the limit. Requires the `admin` permission.
+    /// Sets the fuel limit of the calls, queries, timers and migrations of an alias. `None`
+    /// restores the default. Later deployments keep the limit. Requires the `admin` permission.
     ///
     /// # Errors
     /// `NotFound` if the alias does not exist, and `InvalidArgument` if the limit is 0 or above
-    /// [`ALIAS_FUEL_MAX`]. `OutcomeUnknown` if some shards may have been updated; repeat the request.
+    /// [`ALIAS_FUEL_MAX`]. `OutcomeUnknown` if some shards may have been updated; repeat the
+    /// request.
     pub async fn set_fuel_limit(self, name: &str, limit: Option<u64>) -> Result<(), Error> {
         if let Some(limit) = limit.filter(|it| !(1..=ALIAS_FUEL_MAX).contains(it)) {
             return Err(Error::invalid(format!(

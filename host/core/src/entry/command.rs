@@ -158,8 +158,8 @@ pub enum Command {
     CancelJob { id: u64, spec: Box<JobSpec> },
     /// Takes one step of a job. Sent by the node that runs it.
     AdvanceJob(Box<JobStep>),
-    /// Sets the fuel limit of an alias, up to [`crate::limits::ALIAS_FUEL_MAX`]. `None` restores the
-    /// default.
+    /// Sets the fuel limit of an alias, up to [`crate::limits::ALIAS_FUEL_MAX`]. `None` restores
+    /// the default.
     LimitFuel { name: Name, limit: Option<Fuel> },
 }
 

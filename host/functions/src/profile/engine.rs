@@ -5,11 +5,10 @@
 //!
 //! Also defines the fuel cost of each instruction.
 //!
-//! Guarantees that a million units of fuel correspond to at most about 1,000 us of CPU time for any
-//! guest, as measured by `aspen-load attacks`. Every load is priced as a cache miss (130 ns),
-//! because a guest can force all its loads to miss. This raises the cost of a typical call by two
-//! thirds. Unlisted instructions have wasmtime's default cost of 1 or 0. Other costs are in
-//! `prices.rs`.
+//! A million units of fuel take well under 1 ms in ordinary code. Loads and stores are priced at a
+//! fifth of a cache miss (130 ns), so a guest that makes all of them miss can take up to 5 ms; see
+//! `aspen-load attacks`. The scheduler measures time, so such a guest gains no larger share.
+//! Unlisted instructions have wasmtime's default cost of 1 or 0. Other costs are in `prices.rs`.
 
 use std::num::NonZeroUsize;
 

@@ -43,8 +43,8 @@ pub struct BufferedState {
     db: Connection,
     is_reading: Cell<bool>,
     pub(crate) prefetcher: Prefetcher,
-    /// Keys that this batch has not found in the file. An insert looks its key up twice: to reject a
-    /// duplicate, and to assign a version.
+    /// Keys that this batch has not found in the file. An insert looks its key up twice: to reject
+    /// a duplicate, and to assign a version.
     absent: RefCell<BTreeSet<Key>>,
     /// The size of the state file's used pages.
     file_bytes: u64,

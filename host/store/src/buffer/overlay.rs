@@ -6,6 +6,7 @@
 //! (`buffered_state.rs`, `replica/read_transaction.rs`).
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use aspen_core::ids::{ComponentHash, Name, Revision};
@@ -14,7 +15,8 @@ use aspen_core::view::{Alias, Components, HostError, Record, View};
 use bytes::Bytes;
 use rusqlite::Connection;
 
-use crate::memtable::{Memtable, Memtables, RecordCache, merge};
+use crate::limits::TOMBSTONE_RUN_MIN;
+use crate::memtable::{Memtable, Memtables, RecordCache, merge, successor};
 use crate::state::SqliteView;
 
 /// A view that overlays the memtables on the state file.
@@ -29,6 +31,25 @@ pub struct OverlayView<'a> {
     pub db: Option<&'a Connection>,
 }
 
+/// The deleted keys that a scan has passed since the last record.
+#[derive(Default)]
+struct Tombstones {
+    count: usize,
+    range: Range<Vec<u8>>,
+}
+
+impl Tombstones {
+    fn extend(&mut self, start: &[u8], end: &[u8]) {
+        if self.count == 0 || *start < *self.range.start {
+            start.clone_into(&mut self.range.start);
+        }
+        if self.count == 0 || *end > *self.range.end {
+            end.clone_into(&mut self.range.end);
+        }
+        self.count += 1;
+    }
+}
+
 impl<'a> OverlayView<'a> {
     fn file(&self) -> Result<SqliteView<'a>, HostError> {
         self.db.map(SqliteView).ok_or_else(|| HostError::new("reading", "data is not in memory"))
@@ -36,6 +57,59 @@ impl<'a> OverlayView<'a> {
 
     fn newest_first(&self) -> impl Iterator<Item = &'a Memtable> + use<'a> {
         self.batch.into_iter().chain(self.memtables.newest_first())
+    }
+
+    /// Like [`View::scan`], but also visits the keys that the memtables delete.
+    fn scan_with_tombstones(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut impl FnMut(&[u8], Option<Record>) -> bool,
+    ) -> Result<(), HostError> {
+        let mut above = merge(self.newest_first(), range, reverse).peekable();
+        let mut continues = true;
+        self.file()?.scan(range, reverse, &mut |key, record| {
+            let is_due = |above: &Key| {
+                if reverse { above.as_bytes() >= key } else { above.as_bytes() <= key }
+            };
+            while let Some((due, newer)) = above.next_if(|(above, _)| is_due(above)) {
+                continues = visit(due.as_bytes(), newer.clone());
+                // The file's record for this key is outdated.
+                if !continues || due.as_bytes() == key {
+                    return continues;
+                }
+            }
+            continues = visit(key, Some(record));
+            continues
+        })?;
+        while continues && let Some((key, record)) = above.next() {
+            continues = visit(key.as_bytes(), record.clone());
+        }
+        Ok(())
+    }
+
+    /// Returns a range without records that extends from a deleted key in the scan's direction.
+    fn deleted_from(&self, key: &[u8], reverse: bool) -> Option<Range<Vec<u8>>> {
+        let mut ranges =
+            self.newest_first().map(|it| it.range_tombstones.lock().find(key)).zip(0..);
+        let (known, newer) = ranges.find_map(|(range, newer)| Some((range?, newer)))?;
+        let ahead = if reverse { known.start..successor(key) } else { key.into()..known.end };
+        let range = KeyRange::from(&ahead.start..&ahead.end);
+        let mut writes = merge(self.newest_first().take(newer), &range, reverse);
+        Some(match writes.find(|(_, record)| record.is_some()) {
+            Some((created, _)) if reverse => successor(created.as_bytes())..ahead.end,
+            Some((created, _)) => ahead.start..created.as_bytes().into(),
+            None => ahead,
+        })
+    }
+
+    /// Ends a run of deleted keys. An empty batch is discarded, so it cannot keep the range.
+    fn remember(&self, run: &mut Tombstones) {
+        if std::mem::take(&mut run.count) >= TOMBSTONE_RUN_MIN
+            && let Some(newest) = self.newest_first().find(|memtable| !memtable.is_empty())
+        {
+            newest.range_tombstones.lock().add(run.range.clone());
+        }
     }
 }
 
@@ -64,28 +138,26 @@ impl View for OverlayView<'_> {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
-        let mut above = merge(self.newest_first(), range, reverse).peekable();
-        let mut continues = true;
-        self.file()?.scan(range, reverse, &mut |key, record| {
-            let is_due = |above: &Key| {
-                if reverse { above.as_bytes() >= key } else { above.as_bytes() <= key }
-            };
-            while let Some((due, newer)) = above.next_if(|(above, _)| is_due(above)) {
-                if let Some(newer) = newer {
-                    continues = visit(due.as_bytes(), newer.clone());
+        let mut run = Tombstones::default();
+        let mut rest = range.clone();
+        while !rest.is_empty() {
+            let mut skipped = None;
+            self.scan_with_tombstones(&rest, reverse, &mut |key, record| {
+                if let Some(record) = record {
+                    self.remember(&mut run);
+                    return visit(key, record);
                 }
-                // The file's record for this key is outdated.
-                if !continues || due.as_bytes() == key {
-                    return continues;
+                run.extend(key, &successor(key));
+                if run.count.is_multiple_of(TOMBSTONE_RUN_MIN) {
+                    skipped = self.deleted_from(key, reverse);
                 }
-            }
-            continues = visit(key, record);
-            continues
-        })?;
-        let mut rest = above.filter_map(|(key, record)| Some((key, record.as_ref()?)));
-        while continues && let Some((key, record)) = rest.next() {
-            continues = visit(key.as_bytes(), record.clone());
+                skipped.is_none()
+            })?;
+            let Some(Range { start, end }) = skipped else { break };
+            run.extend(&start, &end);
+            if reverse { rest.end = Some(start.into()) } else { rest.start = end.into() }
         }
+        self.remember(&mut run);
         Ok(())
     }
 
@@ -127,5 +199,98 @@ impl Components for OverlayView<'_> {
             }
         }
         Ok(aliases.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use aspen_core::ids::LeaseId;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::state::record_sum;
+
+    fn record() -> Record {
+        Record::written(None, "".try_into().unwrap(), Revision::new(1), LeaseId::NONE)
+    }
+
+    /// Pairs of keys are adjacent, with no byte string between them.
+    fn key(number: u8) -> Key {
+        Key::new(&[number / 2, 0][..=usize::from(number % 2)]).unwrap()
+    }
+
+    fn file(keys: impl Iterator<Item = u8>) -> Connection {
+        let db = Connection::open_in_memory().unwrap();
+        let columns = "key PRIMARY KEY, value, version, create_revision, mod_revision, lease, sum";
+        db.execute_batch(&format!("CREATE TABLE record ({columns})")).unwrap();
+        for key in keys.map(key) {
+            let row = (key.as_bytes(), record_sum(key.as_bytes(), &record()));
+            db.execute("INSERT INTO record VALUES (?, x'', 1, 1, 1, 0, ?)", row).unwrap();
+        }
+        db
+    }
+
+    fn scan(view: &OverlayView<'_>, keys: Range<u8>, reverse: bool, limit: usize) -> Vec<u8> {
+        let range = KeyRange::from(key(keys.start).as_bytes()..key(keys.end).as_bytes());
+        let mut found = vec![];
+        let mut visit = |key: &[u8], _| {
+            found.push(2 * key[0] + u8::from(key.len() > 1));
+            found.len() < limit
+        };
+        view.scan(&range, reverse, &mut visit).unwrap();
+        found
+    }
+
+    #[test]
+    fn storage_scan_for_the_head_of_a_queue_does_not_reread_deleted_rows() {
+        let db = file(0..100);
+        let mut memtables = Memtables::default();
+        for head in 0..100 {
+            let view =
+                OverlayView { batch: None, memtables: &memtables, cache: None, db: Some(&db) };
+            assert_eq!(scan(&view, 0..100, false, 1), [head]);
+            // Reading one of these rows again would fail.
+            let damage = "UPDATE record SET sum = 0 WHERE key > x'05' AND key < ?";
+            db.execute(damage, [key(head).as_bytes()]).unwrap();
+            let mut batch = Memtable::default();
+            batch.insert(key(head), None);
+            memtables.push(batch, 0);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn storage_range_tombstones_hide_no_record_from_any_reader(
+            mut keys in prop::collection::btree_set(0u8..24, 0..20),
+            steps in prop::collection::vec((0..16, 0u8..24, 0u8..24, any::<bool>()), 200),
+        ) {
+            let db = file(keys.iter().copied());
+            let mut batch = Memtable::default();
+            let mut memtables = Memtables::default();
+            let mut readers = vec![(Memtables::default(), keys.clone()); 3];
+            for (step, number, length, reverse) in steps {
+                let check = |batch, memtables, keys: &BTreeSet<u8>| {
+                    let view = OverlayView { batch, memtables, cache: None, db: Some(&db) };
+                    let range = number / 2..number + length;
+                    let mut expected = Vec::from_iter(keys.range(range.clone()).copied());
+                    if reverse { expected.reverse() }
+                    expected.truncate(3);
+                    assert_eq!(scan(&view, range, reverse, 3), expected);
+                };
+                let reader = usize::from(number % 3);
+                match step {
+                    0..2 => _ = (keys.insert(number), batch.insert(key(number), Some(record()))),
+                    2..7 => _ = (keys.remove(&number), batch.insert(key(number), None)),
+                    7..11 => check(Some(&batch), &memtables, &keys),
+                    11..13 => check(None, &readers[reader].0, &readers[reader].1),
+                    _ => _ = memtables.push(std::mem::take(&mut batch), 0),
+                }
+                if step == 15 {
+                    readers[reader] = (memtables.clone(), keys.clone());
+                }
+            }
+        }
     }
 }

@@ -6,11 +6,8 @@
 //! Unsigned 64-bit integers are bit-cast to SQLite's signed integers. No query depends on the order
 //! of a value that may exceed 63 bits.
 
-use std::hash::Hasher;
-
 use aspen_core::view::Record;
 use rusqlite::{Connection, Params, Row};
-use seahash::SeaHasher;
 use snafu::ensure;
 
 use super::error::{CheckSnafu, StateFileError};
@@ -18,13 +15,15 @@ use super::error::{CheckSnafu, StateFileError};
 /// Returns a row's checksum as stored in SQLite: seahash over the blob columns with their lengths,
 /// then the integer columns. All integers are 8 bytes, little-endian.
 pub fn sum(blobs: &[&[u8]], numbers: &[u64]) -> i64 {
-    let mut hasher = SeaHasher::default();
+    // Copying is faster than the streaming hasher, which is slow on unaligned input.
+    let size = blobs.iter().map(|blob| 8 + blob.len()).sum::<usize>() + size_of_val(numbers);
+    let mut bytes = Vec::with_capacity(size);
     for blob in blobs {
-        hasher.write_u64(blob.len() as u64);
-        hasher.write(blob);
+        bytes.extend((blob.len() as u64).to_le_bytes());
+        bytes.extend_from_slice(blob);
     }
-    numbers.iter().for_each(|number| hasher.write_u64(*number));
-    hasher.finish().cast_signed()
+    numbers.iter().for_each(|number| bytes.extend(number.to_le_bytes()));
+    seahash::hash(&bytes).cast_signed()
 }
 
 /// Returns the checksum of a key's row.

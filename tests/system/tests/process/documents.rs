@@ -40,6 +40,7 @@ pages! {
     retention: "docs/operations/retention.md", "";
     calling_functions: "docs/guides/calling-functions.md", CLUSTER;
     rust_exports: "docs/guides/rust-exports.md", CLUSTER;
+    exact_types: "docs/guides/exact-types.md", CLUSTER;
     deleting_keys: "docs/guides/deleting-keys.md", CLUSTER;
     idempotency: "docs/guides/idempotency.md", CLUSTER;
     from_etcd: "docs/guides/from-etcd.md", CLUSTER;

@@ -16,10 +16,18 @@ fn process_example_scripts_produce_the_expected_output() {
     let is_rust = |path: &PathBuf| path.join("run.sh").exists() && path.join("Cargo.toml").exists();
     let mut directories: Vec<_> = entries.filter(is_rust).collect();
     // The package tests run the shop, which needs a web server.
-    directories.retain(|path| !path.ends_with("shop"));
+    directories.retain(|path| !path.ends_with("shop") && !path.ends_with("tpcc"));
     directories.sort();
     assert_eq!(directories.len(), 9);
     directories.iter().for_each(|directory| run(directory, &dir));
+}
+
+/// This example needs its own cluster, because the inventory also has a table named `stock`.
+#[test]
+fn process_tpcc_example_meets_the_consistency_conditions() {
+    let dir = tempfile::tempdir().unwrap();
+    let _cluster = Server::start(&["dev", path(dir.path()), "--nodes", "3", "--shards", "8"]);
+    run(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/tpcc"), dir.path());
 }
 
 /// Runs the script of an example against a cluster.

@@ -22,6 +22,7 @@ mod examples;
 mod fidelity;
 mod follow;
 mod directory;
+mod forms;
 mod functions;
 mod isolation;
 mod javascript;

@@ -161,9 +161,9 @@ class DifferencesTest(unittest.TestCase):
             },
             "return_unit",
         )
-        order = "wit_world.Order(1, 'ab', *[None] * 9)"
+        order = "wit_world.Order(1, 'ab', *[None] * 10)"
         self.check_faults({order: "return_order.from_ must be one character"}, "return_order")
-        order = "wit_world.Order(1, 'a', 2**53 + 1, *[None] * 8)"
+        order = "wit_world.Order(1, 'a', 2**53 + 1, *[None] * 9)"
         self.check_faults({order: "unit_price is 9007199254740993"}, "return_order")
 
     def test_error_propagates_through_a_context_manager_and_may_be_a_subclass(self) -> None:

@@ -3,7 +3,10 @@
 import json
 import unittest
 from dataclasses import replace
+from datetime import UTC, datetime
+from decimal import Decimal
 from pathlib import Path
+from uuid import UUID
 
 from aspen_guest import Err
 from aspen_guest.testing import Fault, Harness
@@ -22,6 +25,7 @@ ORDER = Order(
     maybe=Some(None),
     last=State_Noted(None),
     outcome=Ok(None),
+    payments=[(Decimal("-1.50"), datetime(1969, 1, 2, 3, 4, 5, 6, UTC), UUID(int=255))],
 )
 
 
@@ -114,7 +118,7 @@ class HarnessTest(unittest.TestCase):
                 shard.call("evaluate", f"store.get_{format}('k')")
 
     def test_timer_receives_native_arguments(self) -> None:
-        shard, order = Harness(), replace(ORDER, maybe=None)
+        shard, order = Harness(), ORDER
         shard.call("echo_later", order)
         shard.advance(19)
         self.assertEqual((shard.timer_due("t"), shard.scan()), (20, []))

@@ -77,6 +77,6 @@ export function sameRow(row: unknown): unknown {
 
 const same = (value: unknown) => value;
 export { same as sameU32, same as sameS64, same as sameF64, same as sameText };
-export { same as sameAmount, same as sameRest };
+export { same as sameAmount, same as sameRest, same as sameExact };
 export { run as asU8, run as asBool, run as asF32, run as asList, run as asRow };
-export { run as asOutcome, run as asNothing };
+export { run as asOutcome, run as asNothing, run as asDecimal };

@@ -397,3 +397,11 @@ test('a timer accepts the values that its function would receive', async () => {
   }
   await faults([["timers.set('t', 0, 'sameU32', [1.5])", /argument n of same-u32 must be a u32/]]);
 });
+
+test('decimals, timestamps and UUIDs are passed exactly', async () => {
+  const shard = new Harness();
+  const exact = ['-1.50', -1n, '0190b5a0-7d7d-7000-8000-0000000000ff'];
+  assert.deepEqual(await shard.call('sameExact', exact), exact);
+  await assert.rejects(shard.call('asDecimal', '0.1'), /expected a decimal as a string/);
+  await assert.rejects(shard.call('asDecimal', `'0.' + '3'.repeat(29)`), /^Faulted/);
+});

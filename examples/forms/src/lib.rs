@@ -1,0 +1,59 @@
+//! Passes one row through arguments, results, timers and a table, to test that its form is kept.
+
+#[aspen_guest::component]
+pub mod forms {
+    use std::collections::BTreeMap;
+
+    use aspen_guest::{Column, Decimal, Table, Timestamp, Uuid, timer};
+
+    #[derive(Column, serde::Serialize)]
+    pub enum Status {
+        Open,
+        InReview,
+    }
+
+    #[derive(Table, serde::Serialize)]
+    #[table(tag = team, key = id)]
+    #[index(by_status = status)]
+    pub struct Ticket {
+        team: Uuid,
+        id: u64,
+        title: String,
+        status: Status,
+        digest: Vec<u8>,
+        votes: BTreeMap<String, u32>,
+        weight: f64,
+        #[column(precision = 10, scale = 2)]
+        unit_price: Decimal,
+        opened_at: Timestamp,
+        review: Option<Result<u32, String>>,
+    }
+
+    #[export(tag = ticket.team)]
+    pub fn save(ticket: Ticket) -> Result<(), String> {
+        Ok(ticket.upsert()?)
+    }
+
+    /// Saves a ticket from a timer, which receives an integer for a float.
+    #[export(tag = ticket.team)]
+    pub fn save_later(ticket: Ticket, weight: u64) {
+        let name = format!("{{{}}}/save", ticket.team);
+        timer::set(name, 0, timer::call("save-with-weight", (ticket, weight)));
+    }
+
+    #[export(tag = ticket.team)]
+    pub fn save_with_weight(ticket: Ticket, weight: f64) -> Result<(), String> {
+        save(Ticket { weight, ..ticket })
+    }
+
+    #[export(tag = team, read_only)]
+    pub fn load(team: Uuid, id: u64) -> Option<Ticket> {
+        Ticket::get(team, id)
+    }
+
+    /// Reads every field of every row.
+    #[export(tag = team)]
+    pub fn total(team: Uuid) -> Decimal {
+        Ticket::scan(team).map(|ticket| std::hint::black_box(ticket).unit_price).sum()
+    }
+}
