@@ -54,6 +54,7 @@ fn transact(model: &mut Model, writes: Vec<WriteOp>) {
     let stamp = Timestamp::new(1_000);
     let entry = Entry {
         layout: Default::default(),
+        quantum: None,
         stamp,
         seed: 1,
         caller: Caller::LOCAL,

@@ -153,6 +153,14 @@ fn decimals_sort_by_value_and_sum_exactly() {
         samples().iter().try_for_each(Table::insert).unwrap();
         let low = Sample::by_price("g").range(..Decimal::ONE).map(|it| it.price.to_string());
         assert_eq!(Vec::from_iter(low), ["-0.01", "0.00"]);
+        let fine = Decimal::new(5, 3);
+        let count = |range| Sample::by_price("g").range(range).count();
+        let ranges = [-fine..fine, fine..Decimal::MAX, Decimal::MIN..-fine, fine..fine];
+        assert_eq!(ranges.map(count), [1, 1, 1, 0]);
+        assert_eq!(Sample::by_price("g").eq(fine).count(), 0);
+        let since = |time| Sample::by_price("g").eq(Decimal::ZERO).range(time..Timestamp::MAX_UTC);
+        let times = [-1_001, -1_000, -999].map(Timestamp::from_timestamp_nanos);
+        assert_eq!(times.map(|time| since(time).count()), [1, 1, 0]);
         assert_eq!(Sample::prices("g").sum().to_string(), "9999999999999999.98");
     });
 }

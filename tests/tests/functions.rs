@@ -34,6 +34,7 @@ impl Shard {
     fn apply(&mut self, command: Command) -> Outcome {
         let entry = Entry {
             layout: Default::default(),
+            quantum: None,
             stamp: Timestamp::new(1_000),
             seed: 42,
             caller: Caller::LOCAL,
@@ -193,6 +194,7 @@ fn functions_call_cost_is_deterministic() {
         principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
         fuel_limit: None,
+        quantum: None,
     };
     let (functions, model) = (&shard.functions, &shard.model);
     // Concurrent threads share only the engine and its pool.

@@ -143,6 +143,7 @@ fn one(
         principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
         fuel_limit: None,
+        quantum: None,
     };
     // The first call compiles the component.
     let mut result = functions.call(model, &input)?;

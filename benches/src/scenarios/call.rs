@@ -195,6 +195,7 @@ fn try_call(
         principal: None,
         profile: aspen_core::ids::ProfileId::FIRST,
         fuel_limit: None,
+        quantum: None,
     };
     Ok(functions.call(view, &input)?)
 }

@@ -4,7 +4,7 @@
 pub mod forms {
     use std::collections::BTreeMap;
 
-    use aspen_guest::{Column, Decimal, Table, Timestamp, Uuid, timer};
+    use aspen_guest::{Column, Decimal, Table, Timestamp, Uuid, store, timer};
 
     #[derive(Column, serde::Serialize)]
     pub enum Status {
@@ -49,6 +49,22 @@ pub mod forms {
     #[export(tag = team, read_only)]
     pub fn load(team: Uuid, id: u64) -> Option<Ticket> {
         Ticket::get(team, id)
+    }
+
+    /// Sets a timer for each number of rounds. They are due in this order.
+    #[export(tag = name)]
+    pub fn work_later(name: String, rounds: Vec<u32>) {
+        for (at, rounds) in (0_u64..).zip(rounds) {
+            timer::set(format!("{{{name}}}/{at:04}"), 0, timer::call("work", (&name, at, rounds)));
+        }
+    }
+
+    /// Counts the timers that have run in order.
+    #[export(tag = name)]
+    pub fn work(name: String, at: u64, rounds: u32) {
+        (0..rounds).for_each(|round| _ = std::hint::black_box(round));
+        assert_eq!(store::get_u64(&name).unwrap_or(0), at);
+        store::put_u64(&name, at + 1);
     }
 
     /// Reads every field of every row.

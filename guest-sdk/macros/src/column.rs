@@ -131,7 +131,13 @@ fn options(field: &syn::Field) -> Result<(TokenStream, String)> {
     let mut ty = quote!(<#ty as ::aspen_guest::table::Column>::TYPE);
     if precision.or(scale).is_some() {
         let digits = format!("[{},{}]", precision.unwrap_or(18), scale.unwrap_or(0));
-        ty = quote!(::aspen_guest::table::Json::WithDigits(#digits, &#ty));
+        ty = quote!({
+            let plain = #ty;
+            let ty = ::aspen_guest::table::Json::WithDigits(#digits, &#ty);
+            assert!(ty.size() != plain.size(), "only a decimal has a precision and a scale");
+            ty
+        });
+        ty = quote!(const #ty);
     }
     Ok((ty, entries))
 }
@@ -163,7 +169,11 @@ fn payload(fields: &Fields) -> Result<Payload> {
     let mut parts = vec![];
     for (field, variable) in fields.iter().zip(&variables) {
         let name = field.ident.as_ref().map(|it| it.unraw().to_string().to_snake_case());
-        let (mut ty, _) = options(field)?;
+        let (mut ty, entries) = options(field)?;
+        if !entries.is_empty() {
+            let message = "only the fields of a table can have `default` or `renamed_from`";
+            return Err(Error::new_spanned(field, message));
+        }
         if let Some(name) = &name {
             ty = join(&(quoted(name) + ":"), [ty], "");
         }

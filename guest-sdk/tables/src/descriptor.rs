@@ -83,7 +83,7 @@ impl Descriptor {
     /// # Errors
     /// `Corrupt` if the bytes are not a valid descriptor of that table.
     pub fn decode(name: &str, bytes: &[u8]) -> Result<Descriptor, TableError> {
-        let bytes = Some(bytes).filter(|bytes| bytes.len() <= 2 * SCHEMA_BYTES_MAX);
+        let bytes = Some(bytes).filter(|bytes| bytes.len() <= 4 * SCHEMA_BYTES_MAX);
         let parsed = bytes.and_then(|bytes| serde_json::from_slice(bytes).ok());
         let valid = parsed.filter(|it: &Descriptor| it.name == name && it.validate().is_ok());
         valid.ok_or_else(|| Corrupt.error(format!("the stored schema of table {name} is corrupt")))

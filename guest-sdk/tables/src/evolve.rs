@@ -83,12 +83,15 @@ pub fn plan(table: Option<&Descriptor>, declared: &Schema) -> Result<Plan, Table
         target.former = former;
         target.former.push(FormerVersion { version, since, fields });
     }
-    // Later steps make the revision and the state a few bytes longer.
-    let fits = |target: &Descriptor| check_size(target.encode().len() + 64);
-    while target.former.len() > if fits(&target).is_ok() { FORMER_VERSIONS_MAX } else { 0 } {
+    let size = Descriptor { former: vec![], ..target.clone() }.encode().len();
+    // The former versions have a limit of their own, which the last one always meets.
+    while target.former.len() > FORMER_VERSIONS_MAX
+        || check_size(target.encode().len() - size).is_err()
+    {
         target.former.remove(0);
     }
-    let checked = target.validate().and_then(|()| fits(&target));
+    // Later steps make the revision and the state a few bytes longer.
+    let checked = target.validate().and_then(|()| check_size(size + 64));
     checked.map_err(|error| error.within(&declared.name))?;
     Ok(Plan { changes, target: Some(target) })
 }

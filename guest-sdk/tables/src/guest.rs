@@ -113,17 +113,14 @@ impl<'a, S: CallStore> Table<'a, S> {
         // A historical query runs new code on the table as it was.
         let is_old = table.version < self.schema.version;
         let Some(previous) = self.schema.previous.as_ref().filter(|_| is_old) else {
-            return Ok(row.project(
-                &self.schema.fields,
-                self.selected.as_deref(),
-                &mut self.out,
-            )?);
+            let work = row.project(&self.schema.fields, self.selected.as_deref(), &mut self.out)?;
+            return self.store.charge(work);
         };
         self.out.token(Token::Map(1));
         self.out.key("previous");
-        row.project(&previous.fields, None, &mut self.out)?;
+        let work = row.project(&previous.fields, None, &mut self.out)?;
         self.out.end_map();
-        Ok(())
+        self.store.charge(work)
     }
 
     /// Restricts the output to a list of fields, unless `positions` is null.
@@ -187,7 +184,7 @@ impl<'a, S: CallStore> Table<'a, S> {
             && values.count() == fields.len()
             && rest.is_empty()
         {
-            return Ok(values);
+            return self.store.charge(values.work).map(|()| values);
         }
         self.store.charge(count_values(input))?;
         let values = Values::take(fields, *encoding, &mut input)?;
@@ -204,6 +201,7 @@ impl<'a, S: CallStore> Table<'a, S> {
     ) -> Result<(), S::Error> {
         self.store
             .charge(table.indexes.iter().map(|it| it.index.fields.len() + table.key.len()).sum())?;
+        self.store.charge(before.map_or(0, Row::work))?;
         replace(self.store, key, before, after)?;
         Ok(self.scans.record(key, before, after)?)
     }
@@ -222,6 +220,7 @@ impl<'a, S: CallStore> Table<'a, S> {
             return Err(unregistered(name).into());
         }
         let mut row = Row::declared(&table, fields, values)?;
+        self.store.charge(row.work())?;
         let before = match (operation, stored) {
             (Operation::Insert, Some(_)) => return Err(duplicate(&row, None).into()),
             (Operation::Update, None) => {
@@ -327,7 +326,9 @@ impl<'a, S: CallStore> Table<'a, S> {
         let stored = self.store.get(key)?;
         let Some((index, row)) = index.zip(stored.as_ref()) else { return Ok(stored) };
         let table = self.store.descriptor(key)?;
-        let entry = layout::entry_key(&Row::decode(&table, row)?, table.index(&index.name)?)?;
+        let row = Row::decode(&table, row)?;
+        self.store.charge(row.work())?;
+        let entry = layout::entry_key(&row, table.index(&index.name)?)?;
         let is_selected = entry.is_some_and(|entry| all.with_prefix().contains(&entry));
         Ok(is_selected.then(|| layout::pointer(&table.name, key).into()))
     }
@@ -462,7 +463,9 @@ impl<'a, S: CallStore> Table<'a, S> {
                 let upper = Bound::Included((max / 2).into());
                 let last = self.last_row(Selection { upper, ..Selection::new([tag.clone()]) })?;
                 let last = last.map(|(key, row)| load(self.store, &table, &key, &row));
-                last.transpose()?.and_then(|row| id_of(&row)).unwrap_or(0)
+                let last = last.transpose()?;
+                self.store.charge(last.as_ref().map_or(0, Row::work))?;
+                last.and_then(|row| id_of(&row)).unwrap_or(0)
             }
         };
         // An exponential search skips a run of explicit ids with few reads.

@@ -117,8 +117,22 @@ pub fn lookup_key(
     if values.len() != key.len() {
         return Err(Invalid.error(format!("the primary key of {table} is ({})", list(key))));
     }
-    key.iter().zip(&mut values).try_for_each(|(name, value)| conform(fields, name, value))?;
-    Ok(primary_key(table, ROWS, &values).ok())
+    let is_possible = conform_all(fields, key.iter(), &mut values)?;
+    Ok(is_possible.then(|| primary_key(table, ROWS, &values).ok()).flatten())
+}
+
+/// Converts the values of a lookup. Returns false if one is too large or too precise for its field.
+fn conform_all<'a>(
+    fields: &[Field],
+    names: impl Iterator<Item = &'a String>,
+    values: &mut [Value],
+) -> Result<bool, TableError> {
+    for (name, value) in names.zip(values) {
+        if let Err(error) = conform(fields, name, value) {
+            return field(fields, name)?.ty.floor(value).map(|_| false).ok_or(error);
+        }
+    }
+    Ok(true)
 }
 
 /// Returns the value of a row's index entries: its key without the table's prefix.
@@ -223,12 +237,9 @@ impl Selection {
                 list(names)
             )));
         }
-        names
-            .clone()
-            .zip(&mut self.equal)
-            .try_for_each(|(name, value)| conform(fields, name, value))?;
         let mut base = vec![];
-        let is_valid = append_all(&mut base, index, names.clone().zip(&self.equal)).is_ok();
+        let is_valid = conform_all(fields, names.clone(), &mut self.equal)?
+            && append_all(&mut base, index, names.clone().zip(&self.equal)).is_ok();
         if !is_valid || base.len() > ROW_KEY_BYTES_MAX {
             return Ok(None);
         }
@@ -264,9 +275,13 @@ impl Selection {
             );
         }
         let mut keys = vec![];
-        for bound in bounds {
+        for (bound, at_floor) in bounds.into_iter().zip([Bound::Excluded, Bound::Included]) {
+            if let Bound::Included(value) | Bound::Excluded(value) = bound
+                && let Err(error) = ty.conform(value)
+            {
+                *bound = at_floor(ty.floor(value).ok_or(error)?);
+            }
             if let Bound::Included(value) | Bound::Excluded(value) = bound {
-                ty.conform(value)?;
                 let mut key = vec![];
                 append(&mut key, value, false);
                 keys.push(key);

@@ -15,7 +15,16 @@ use crate::error::TableErrorKind::{Corrupt, Invalid, Schema};
 use crate::limits::ROW_BYTES_MAX;
 use crate::schema::{Encoding, Field, position};
 use crate::types::list;
-use crate::value::Value;
+use crate::value::{Value, count_values};
+
+/// The first bytes of CBOR arrays and maps.
+const CONTAINER_HEADS: Range<u8> = 0x80..0xc0;
+
+/// The number of values that can be checked in the time that decoding one takes.
+const CHECKS_PER_DECODE: usize = 4;
+
+/// The number of bytes of a default that take as long to convert as decoding a value.
+const DEFAULT_BYTES_PER_DECODE: usize = 32;
 
 /// A row, with a value for each of its table's fields.
 #[derive(Clone, Debug)]
@@ -30,6 +39,8 @@ pub struct Values {
     bytes: Vec<u8>,
     /// The place of each value in `bytes`. An empty range is a value that is still missing.
     spans: Vec<Range<usize>>,
+    /// The work of checking nested values and adding defaults, in decoded values.
+    pub(crate) work: usize,
 }
 
 impl Values {
@@ -38,12 +49,21 @@ impl Values {
         let mut rest = *input;
         let Token::Array(length) = Token::read(&mut rest).ok()? else { return None };
         let mut spans = Vec::with_capacity(fields.len());
+        let mut nested = 0;
         for field in fields.get(..length)? {
             let start = input.len() - rest.len();
             field.ty.skip(&mut rest)?;
-            spans.push(start..input.len() - rest.len());
+            let span = start..input.len() - rest.len();
+            if CONTAINER_HEADS.contains(&input[start]) {
+                nested += count_values(&input[span.clone()]);
+            }
+            spans.push(span);
         }
-        Some(Values { bytes: input.split_off(..input.len() - rest.len())?.into(), spans })
+        Some(Values {
+            bytes: input.split_off(..input.len() - rest.len())?.into(),
+            spans,
+            work: nested / CHECKS_PER_DECODE,
+        })
     }
 
     /// Takes a row that a function has written, and converts values as necessary.
@@ -82,7 +102,7 @@ impl Values {
     }
 
     fn missing(count: usize) -> Values {
-        Values { bytes: Vec::with_capacity(256), spans: vec![0..0; count] }
+        Values { bytes: Vec::with_capacity(256), spans: vec![0..0; count], work: 0 }
     }
 
     fn encoded(&self, at: usize) -> &[u8] {
@@ -105,6 +125,7 @@ impl Values {
             if self.spans[at].is_empty() {
                 let missing = || Invalid.error(format!("missing field {}", field.name));
                 self.set(at, field, &field.default_value().ok_or_else(missing)?);
+                self.work += self.spans[at].len().div_ceil(DEFAULT_BYTES_PER_DECODE);
             }
         }
         Ok(self)
@@ -157,7 +178,7 @@ impl<'a> Row<'a> {
             }
             spans[at] = given.spans[from].clone();
         }
-        Ok(Self { table, values: Values { spans, ..given }.with_defaults(&table.fields)? })
+        Ok(Self { table, values: Values { spans, work: 0, ..given }.with_defaults(&table.fields)? })
     }
 
     /// Decodes a stored row.
@@ -211,7 +232,7 @@ impl<'a> Row<'a> {
     }
 
     /// Appends the values of `fields` as an array, or of those at the positions `selected`.
-    /// Unregistered fields have their defaults.
+    /// Unregistered fields have their defaults. Returns the work of reading the row.
     ///
     /// # Errors
     /// `Schema` if a field has been widened, and its value does not fit the declared type.
@@ -220,7 +241,8 @@ impl<'a> Row<'a> {
         fields: &[Field],
         selected: Option<&[usize]>,
         out: &mut Output,
-    ) -> Result<(), TableError> {
+    ) -> Result<usize, TableError> {
+        let mut work = self.work();
         let count = selected.map_or(fields.len(), <[_]>::len);
         out.token(Token::Array(count));
         for declared in (0..count).map(|at| selected.map_or(at, |it| it[at])) {
@@ -228,6 +250,7 @@ impl<'a> Row<'a> {
             let Some(at) = wanted.position_near(&self.table.fields, declared) else {
                 let default = Values::default().with_defaults(std::slice::from_ref(wanted))?;
                 out.stored(&wanted.ty, default.encoded(0));
+                work += 1 + default.work;
                 continue;
             };
             let field = &self.table.fields[at];
@@ -247,7 +270,12 @@ impl<'a> Row<'a> {
             out.stored(&wanted.ty, self.values.encoded(at));
         }
         out.end_array();
-        Ok(())
+        Ok(work)
+    }
+
+    /// Returns the work that building the row took beyond checking its fields, in decoded values.
+    pub(crate) fn work(&self) -> usize {
+        self.values.work
     }
 
     /// Returns the name and value of each field.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::ops::RangeInclusive;
 
+use rust_decimal::RoundingStrategy::ToNegativeInfinity;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -243,6 +244,31 @@ impl Type {
                 scalar::rescale(number, *precision, *scale).map(Value::from)
             }
             (_, value) => Ok(value),
+        }
+    }
+
+    /// For a decimal or timestamp that this type cannot hold, returns a key value that has the same
+    /// stored values above it.
+    pub(crate) fn floor(&self, value: &Value) -> Option<Value> {
+        match (self.required(), value) {
+            (&Self::Decimal(Some((precision, scale))), _) => {
+                let Ok(Value::Decimal(number)) = Self::Decimal(None).exact(value) else {
+                    return None;
+                };
+                let end = Decimal::from(10_u64.pow((precision - scale).into()));
+                let mut floor = number
+                    .clamp(-end, end)
+                    .round_dp_with_strategy(scale.into(), ToNegativeInfinity);
+                floor.rescale(scale.into());
+                Some(floor.into())
+            }
+            // A key holds only the whole microseconds.
+            (Self::Timestamp, Value::Timestamp(_)) => Some(value.clone()),
+            (Self::Timestamp, Value::Text(text)) => {
+                let time = text.parse().ok().filter(|time| scalar::to_micros(*time).is_err());
+                time.map(Value::Timestamp)
+            }
+            _ => None,
         }
     }
 

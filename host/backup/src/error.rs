@@ -83,8 +83,8 @@ pub enum BackupError {
     #[snafu(display("{} is corrupt: {source}", path.display()))]
     Manifest { path: PathBuf, source: serde_json::Error },
     /// The backup was written by a different version of Aspen.
-    #[snafu(display("{} has format {format}, but this binary supports format {expected}: use a \
-        newer version of Aspen", path.display()))]
+    #[snafu(display("{} has format {format}, but this binary supports format {expected}: use the \
+        version of Aspen that wrote it", path.display()))]
     Format { path: PathBuf, format: u32, expected: u32 },
     /// A file does not match the manifest.
     #[snafu(display("{} is corrupt: {reason}", path.display()))]

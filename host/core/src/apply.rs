@@ -93,7 +93,8 @@ pub fn apply<S: State>(
     let seed = entry.seed;
     let caller = entry.caller;
     let owner = entry.tenant.as_ref().map_or(Owner::ADMIN, |tenant| tenant.owner);
-    let context = Context { shard, router, time, seed, caller, owner, profile };
+    let context =
+        Context { shard, router, time, seed, caller, owner, profile, quantum: entry.quantum };
     let is_new = known == RequestStatus::New;
     let effect = match known {
         RequestStatus::Repeat(_) if is_injected(Bug::ForgetSessions) => {

@@ -269,6 +269,9 @@ pub enum Refusal {
          restore them and retry it"
     ))]
     ParametersChanged,
+    /// A call exceeded its entry's quantum, or is a timer's that must wait for the one before it.
+    #[snafu(display("the call took longer than the scheduler expected: try again"))]
+    Preempted,
 }
 
 /// A shard resource that is divided among tenants.
@@ -317,7 +320,7 @@ impl Refusal {
         let of_session = matches!(self, Self::SessionUnknown | Self::SequenceExpired);
         of_session
             || matches!(self, Self::Locked { .. } | Self::AttemptOver | Self::TooManyPrepared)
-            || *self == Self::ComponentChanged
+            || matches!(self, Self::ComponentChanged | Self::Preempted)
     }
 }
 

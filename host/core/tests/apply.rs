@@ -119,6 +119,7 @@ fn session_rejects_a_request_from_another_client_key() {
     let caller = Caller::new([9; 32]);
     let entry = Entry {
         layout: Default::default(),
+        quantum: None,
         stamp,
         seed: 1,
         caller,

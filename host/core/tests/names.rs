@@ -31,6 +31,7 @@ impl Shard {
         let stamp = Timestamp::new(self.time);
         let entry = Entry {
             layout: Default::default(),
+            quantum: None,
             stamp,
             seed: 1,
             caller: Caller::LOCAL,

@@ -143,6 +143,7 @@ fn upload_belongs_to_its_initiator() {
     send(&mut shard, &whole);
     let outsider = Entry {
         layout: Default::default(),
+        quantum: None,
         stamp: Timestamp::new(shard.clock),
         seed: 1,
         caller: Caller::new([9; 32]),

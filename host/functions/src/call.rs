@@ -64,9 +64,11 @@ pub(crate) fn run(
             (store, None)
         }
     };
-    let fuel = input.fuel_limit.map_or(limits.fuel, Fuel::get);
+    let limit = input.fuel_limit.map_or(limits.fuel, Fuel::get);
+    let fuel = input.quantum.map_or(limit, Fuel::get).min(limit);
     let memory_bytes = FREE_MEMORY_BYTES;
-    let mut call = Call { store, kept, may_reuse, function, fuel, memory_bytes, is_started: false };
+    let mut call =
+        Call { store, kept, may_reuse, function, fuel, limit, memory_bytes, is_started: false };
     match call.run(component, args, input.args.len()) {
         Ok(end) => {
             let result = call.finish(end, None)?;
@@ -92,8 +94,9 @@ struct Call<'a> {
     kept: Option<KeptInstance>,
     may_reuse: bool,
     function: &'a Function,
-    /// The call's initial fuel.
+    /// The call's initial fuel: its quantum or its limit.
     fuel: u64,
+    limit: u64,
     /// The amount of memory for which fuel has already been charged.
     memory_bytes: usize,
     /// True once the component has been instantiated.
@@ -251,7 +254,7 @@ impl Call<'_> {
                 self.fuel - left
             }
             // The fuel counter is stale after a trap, so charge the full fuel limit.
-            CallEnd::Faulted(_) => self.fuel,
+            CallEnd::Faulted(_) => self.limit,
             _ => self.fuel - left,
         };
         let writes = if is_returned { writes } else { vec![] };

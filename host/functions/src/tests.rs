@@ -59,6 +59,7 @@ impl Guest {
             principal: None,
             profile: ProfileId::FIRST,
             fuel_limit: None,
+            quantum: None,
         };
         functions.call(&self.model, &input).unwrap()
     }

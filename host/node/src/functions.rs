@@ -24,5 +24,5 @@ pub use dependencies::Dependencies;
 pub use query::{query, query_historical, query_tracked, respond};
 pub use replay_call::replay_call;
 pub use runner::FunctionRunner;
-pub use scheduler::{Estimate, Executor, Permit, Scheduler};
+pub use scheduler::{Estimate, Executor, Permit, Scheduler, is_preempted};
 pub use timers::{fire_timers, timers};

@@ -108,6 +108,17 @@ pub const CALL_COST_MIN: Duration = Duration::from_micros(10);
 /// The longest that one unit of fuel is believed to take, in nanoseconds.
 pub const FUEL_NANOS_MAX: u64 = 8;
 
+/// The fuel that a call may use per nanosecond of its estimate before it is preempted. Ordinary
+/// code uses about 4. The simulator counts 1, and should preempt often.
+pub const QUANTUM_FUEL_PER_NANO: u64 = if cfg!(madsim) { 4 } else { 128 };
+
+/// The factor by which a preempted call's estimate grows.
+pub const QUANTUM_GROWTH: u32 = 8;
+
+/// The least capacity that a query or cross-shard call occupies. They are not preempted, so this
+/// bounds the effect of wrong estimates.
+pub const BACKGROUND_WORK_MIN: Duration = Duration::from_millis(1);
+
 /// The longest call that stays in its batch if the batch must queue. Longer calls are resent
 /// separately, which costs about a quarter of this time.
 pub const BATCHED_CALL_MAX: Duration = Duration::from_micros(200);

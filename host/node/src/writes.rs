@@ -21,6 +21,7 @@ use crate::access::{Sender, check_signature};
 use crate::cross_shard::{locked_by, wait_for};
 use crate::functions::{
     Estimate, Executor, FunctionRunner, Permit, Scheduler, check_staged, compile_everywhere,
+    is_preempted,
 };
 use crate::limits::{BATCHED_CALL_MAX, LOCKED_WAIT, LOG_WORK};
 use crate::monitoring::{Waits, add_elapsed};
@@ -36,17 +37,10 @@ struct Schedule {
     permit: Option<Permit>,
 }
 
-/// A batch's calls of one function.
-struct Run {
-    call: Call,
-    estimate: Estimate,
-    count: usize,
-}
-
 /// Proposes a client's commands together and returns the result of each command.
 ///
-/// A write that was sent on its own (`may_wait` is true) waits for locks. A write
-/// that is part of a batch is deferred instead.
+/// A write that was sent on its own (`may_wait` is true) waits for locks, and is repeated if it is
+/// preempted. A write that is part of a batch is deferred instead.
 pub async fn write(
     runner: &FunctionRunner,
     from: &Sender<'_>,
@@ -57,20 +51,20 @@ pub async fn write(
     let mut since = Instant::now();
     // This check only avoids needless validation and compilation. Raft decides who may propose.
     let replica = local_leader(&runner.node, shard)?;
-    let mut entries = EntryBatch::default();
+    let mut entries = Vec::with_capacity(writes.len());
     let mut rejections = Vec::with_capacity(writes.len());
     let caller = from.caller();
     let mut stamp = None;
     let executor = Executor::Log(shard);
     let Schedule { calls, mut permit } =
         Schedule::new(&runner.scheduler, from.owner(), executor, &writes);
-    let mut estimates = calls.iter();
-    let mut runs: Vec<Run> = vec![];
+    let mut estimates = calls.into_iter();
+    let mut calls = vec![];
     for write in writes {
         let Request::Write { request, command, .. } = write else {
             return Err(ErrorReply::Malformed { reason: "expected only writes".into() });
         };
-        let scheduled = matches!(command, Command::Call(_)).then(|| *estimates.next()?);
+        let scheduled = matches!(command, Command::Call(_)).then(|| estimates.next()?);
         let rejection = match scheduled {
             Some(None) => Some(Err(ErrorReply::Deferred)),
             _ => check(runner, from, &replica, request, &command).await.transpose(),
@@ -82,47 +76,56 @@ pub async fn write(
             let tenant = from.tenant(&command);
             let claim = from.claim.as_deref().cloned().map(Box::new);
             let layout = from.layout;
-            let entry = Entry { stamp, seed, caller, tenant, request, command, claim, layout };
-            entries.push(&entry);
-            if let (Command::Call(call), Some(estimate)) = (entry.command, scheduled.flatten()) {
-                match runs.iter_mut().find(|run| is_same_function(&run.call, &call)) {
-                    Some(run) => run.count += 1,
-                    None => runs.push(Run { call, estimate, count: 1 }),
-                }
-            }
+            let entry = Entry {
+                stamp,
+                seed,
+                caller,
+                tenant,
+                request,
+                command,
+                claim,
+                layout,
+                quantum: None,
+            };
+            entries.push(entry);
+            calls.extend(scheduled.flatten());
         }
         rejections.push(rejection.map(|it| it.map(|refusal| encode(&Outcome::Refused(refusal)))));
     }
     add_elapsed(&mut waits.checks, &mut since);
-    // Only a write that was sent on its own can be this large.
-    if entries.bytes() > ENTRY_BYTES_MAX {
-        let reason = format!("entry is {} bytes; the limit is {ENTRY_BYTES_MAX}", entries.bytes());
-        return Err(ErrorReply::Invalid { reason });
-    }
     let arrived = since;
-    let calls: Vec<_> = calls.into_iter().flatten().collect();
     let until = since + LOCKED_WAIT;
     let mut outcomes = vec![];
-    while entries.count() > 0 {
-        if permit.is_none() && !runs.is_empty() {
+    while !entries.is_empty() {
+        if permit.is_none() && !calls.is_empty() {
             let admitted = runner.scheduler.admit(from.owner(), executor, &calls).await;
             add_elapsed(&mut waits.queue_wait, &mut since);
-            permit = Some(admitted?);
+            permit.insert(admitted?).revise(&mut calls);
         }
+        let batch = encode_all(&mut entries, &calls)?;
         let proposed =
-            replica.propose_batched(&entries, permit.take().map(|it| Box::new(it) as _)).await;
+            replica.propose_batched(&batch, permit.take().map(|it| Box::new(it) as _)).await;
         add_elapsed(&mut waits.log, &mut since);
         outcomes = proposed?;
         let lone = outcomes.first().filter(|_| may_wait);
+        if lone.is_some_and(|outcome| is_preempted(outcome)) {
+            calls.iter_mut().for_each(|call| *call = call.raised());
+            continue;
+        }
         let Some(by) = lone.and_then(|outcome| locked_by(outcome)) else { break };
         let freed = Box::pin(wait_for(&runner.node, &replica, by, until)).await;
         add_elapsed(&mut waits.locks, &mut since);
         freed?;
     }
-    record_queue_time(&replica, from.owner(), &runner.scheduler, &runs, since - arrived);
+    let called: Vec<_> = entries.iter().filter_map(call_of).collect();
+    for run in called.chunk_by(|one, other| is_same_function(one, other)) {
+        runner.scheduler.record_latency(&replica, from.owner(), run[0], run.len(), since - arrived);
+    }
     let mut outcomes = outcomes.into_iter();
     let mut next = || match outcomes.next() {
-        Some(outcome) if locked_by(&outcome).is_some() => Err(ErrorReply::Deferred),
+        Some(outcome) if locked_by(&outcome).is_some() || is_preempted(&outcome) => {
+            Err(ErrorReply::Deferred)
+        }
         outcome => outcome.ok_or(ErrorReply::OutcomeUnknown),
     };
     Ok(rejections.into_iter().map(|rejection| rejection.unwrap_or_else(&mut next)).collect())
@@ -196,23 +199,24 @@ async fn check_upload(
     }
 }
 
-/// Adds the time that calls spent on anything but their own execution to their metrics.
-fn record_queue_time(
-    replica: &Replica,
-    owner: Owner,
-    scheduler: &Scheduler,
-    runs: &[Run],
-    took: Duration,
-) {
-    for Run { call, estimate, count } in runs {
-        let estimate =
-            estimate.component.map_or_else(|| scheduler.estimate(owner, call), |_| *estimate);
-        let Some(component) = estimate.component else { continue };
-        let micros = took.saturating_sub(estimate.cost).as_micros() as u64;
-        replica
-            .reader
-            .record_calls(|log| log.record_queue_time(component, &call.function, micros, *count));
+/// Encodes entries, giving each call the quantum for its estimate.
+fn encode_all(entries: &mut [Entry], calls: &[Estimate]) -> Result<EntryBatch, ErrorReply> {
+    let mut batch = EntryBatch::default();
+    let mut calls = calls.iter();
+    for entry in entries {
+        entry.quantum = call_of(entry).and_then(|_| calls.next()?.quantum());
+        batch.push(entry);
     }
+    // Only a write that was sent on its own can be this large.
+    if batch.bytes() > ENTRY_BYTES_MAX {
+        let reason = format!("entry is {} bytes; the limit is {ENTRY_BYTES_MAX}", batch.bytes());
+        return Err(ErrorReply::Invalid { reason });
+    }
+    Ok(batch)
+}
+
+fn call_of(entry: &Entry) -> Option<&Call> {
+    if let Command::Call(call) = &entry.command { Some(call) } else { None }
 }
 
 impl Schedule {

@@ -94,7 +94,7 @@ pub use memtable::{RecordCache, memtable_budget};
 pub use read::{ChangesRead, Gate, HistoryRefusal, PinnedView, StateReader};
 pub use recovery::{Divergence, ReplicaFiles, examine, recorded_divergence};
 pub use replay::Replay;
-pub use replica::ApplyObserver;
+pub use replica::{ApplyObserver, CallRun};
 #[cfg(madsim)]
 pub use runtime::sim_cost;
 pub use runtime::{Pool, Runtime, Supervisor, TimeScale, Worker, spawn};

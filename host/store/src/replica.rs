@@ -10,7 +10,7 @@ mod request;
 mod shared;
 mod verifications;
 
-pub use call_recorder::{ApplyObserver, CallOrigin, CallRecorder};
+pub use call_recorder::{ApplyObserver, CallOrigin, CallRecorder, CallRun};
 pub use read_transaction::ReadTransaction;
 pub use request::{ApplyRequest, Inspection};
 pub use shared::Shared;

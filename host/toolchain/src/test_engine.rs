@@ -200,6 +200,7 @@ impl TestEngine {
             principal: principal.as_ref(),
             profile: ProfileId::new(PROFILE_VERSION),
             fuel_limit: self.fuel_limit.map(Fuel::new),
+            quantum: None,
         };
         let view = RuleCheck::new(&model);
         key.iter().for_each(|key| view.record_key(key.as_bytes()));

@@ -67,6 +67,7 @@ impl World {
         let (stamp, caller) = (Timestamp::new(self.clock), self.caller);
         let entry = Entry {
             layout: Default::default(),
+            quantum: None,
             stamp,
             seed: 1,
             caller,

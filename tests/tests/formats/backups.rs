@@ -79,6 +79,8 @@ async fn listing(store: &Store) -> String {
     }
     for it in client.functions().list().await.unwrap() {
         lines.push(format!("{} -> {}, canary {}", it.name, it.component, it.canary.is_some()));
+        let alias = client.functions().history(it.name.as_str()).await.unwrap();
+        lines.extend(alias.fuel_limit.map(|limit| format!("{} has {limit} fuel", it.name)));
     }
     for it in client.timers().list(Default::default(), usize::MAX).await.unwrap() {
         lines.push(format!("timer {} calls {}", it.call.key, it.call.function));

@@ -122,8 +122,9 @@ async fn names(store: &Store) -> String {
     let (client, mut text) = (&store.client, String::new());
     for component in client.functions().list().await.unwrap() {
         let name = component.name.as_str();
-        let history = client.functions().history(name).await.unwrap().history;
-        for target in history {
+        let alias = client.functions().history(name).await.unwrap();
+        writeln!(text, "{name} has the fuel limit {:?}", alias.fuel_limit).unwrap();
+        for target in alias.history {
             writeln!(text, "{name} -> {} at {}", target.component, target.time).unwrap();
         }
         if let Some((canary, percent)) = component.canary {

@@ -155,7 +155,7 @@ pub fn entries() -> Vec<Entry> {
     let (stamp, caller, request) = (Timestamp::new(300), Caller::LOCAL, Some(request_id()));
     let entry = |command| {
         let (tenant, claim, layout) = Default::default();
-        Entry { stamp, seed: 5, caller, tenant, claim, request, command, layout }
+        Entry { stamp, seed: 5, caller, tenant, claim, request, command, layout, quantum: None }
     };
     commands().into_iter().map(entry).collect()
 }

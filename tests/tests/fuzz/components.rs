@@ -87,6 +87,7 @@ fn compare_calls(reusing: &WasmFunctions, fresh: &WasmFunctions, bytes: &Bytes) 
             principal: None,
             profile: ProfileId::FIRST,
             fuel_limit: None,
+            quantum: None,
         };
         assert_eq!(reusing.call(&model, &input).unwrap(), fresh.call(&model, &input).unwrap());
     }

@@ -127,7 +127,7 @@ impl ErrorKind {
             | OverShare { .. } => Self::ResourceExhausted,
             JobRunning { .. } | JobCommitted { .. } | ParametersChanged => Self::FailedPrecondition,
             UploadIncomplete | WrongLayout { .. } => Self::FailedPrecondition,
-            Locked { .. } | AttemptOver | ComponentChanged => Self::Unavailable,
+            Locked { .. } | AttemptOver | ComponentChanged | Preempted => Self::Unavailable,
             LeaseNotOwned { .. } | AuthorRevoked => Self::PermissionDenied,
         }
     }

@@ -499,8 +499,13 @@ impl RowWatch {
             let mut decoded = VecDeque::new();
             for change in changes {
                 let after = self.row(change.after).await?;
+                let epoch =
+                    change.before.as_ref().and_then(|it| epoch_of(it.value.as_ref()?.as_bytes()));
+                let is_forgotten = |table: &Descriptor| {
+                    epoch.is_some_and(|it| it < table.since && table.version_at(it).is_none())
+                };
                 let before = match self.row(change.before).await {
-                    Err(error) if error.kind() == ErrorKind::FailedPrecondition => None,
+                    Err(_) if is_forgotten(&self.table) => None,
                     before => before?,
                 };
                 let project = |row: Row| row.project(self.declared.as_ref());

@@ -12,7 +12,7 @@ use crate::apply::{quotas, reads};
 use crate::change::Cause;
 use crate::codec::encode_inline;
 use crate::entry::Outcome;
-use crate::function::{Call, CallEnd, CallEndKind, CallReport, CallResult, Functions};
+use crate::function::{Call, CallEnd, CallEndKind, CallReport, CallResult, Functions, GuestFault};
 use crate::ids::{Caller, ComponentHash};
 use crate::limits::CALL_ARGUMENTS_KEPT_MAX;
 use crate::refusal::Refusal;
@@ -60,6 +60,11 @@ pub fn run<S: State>(
     };
     let log = result.take_lines();
     let CallResult { end, fuel, writes, .. } = result;
+    if matches!(end, CallEnd::Faulted(GuestFault::OutOfFuel))
+        && context.quantum.is_some_and(|quantum| quantum < fuel)
+    {
+        return Ok(Refusal::Preempted.into());
+    }
     let ended = CallEndKind::of(&end);
     let called = ended.map(|ended| CallReport { component, ended, fuel, log, timer: None });
     if !matches!(end, CallEnd::Returned(_)) {

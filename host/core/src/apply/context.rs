@@ -1,6 +1,6 @@
 //! [`Context`]: the environment in which an entry is applied.
 
-use crate::ids::{Caller, Owner, ProfileId, ShardId, Timestamp};
+use crate::ids::{Caller, Fuel, Owner, ProfileId, ShardId, Timestamp};
 use crate::key::Key;
 use crate::placement::ShardRouter;
 use crate::refusal::Refusal;
@@ -22,6 +22,8 @@ pub struct Context {
     pub owner: Owner,
     /// The settings with which functions run.
     pub profile: ProfileId,
+    /// The fuel after which a call is preempted.
+    pub quantum: Option<Fuel>,
 }
 
 impl Context {

@@ -50,6 +50,7 @@ pub(crate) fn evaluate(
         principal: call.scope.principal.as_deref(),
         profile,
         fuel_limit: resolved.fuel_limit,
+        quantum: context.quantum,
     };
     if locks.is_free() {
         let called = call_with_authority(functions, view, &input, call, deployer, authority)?;

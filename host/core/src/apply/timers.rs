@@ -2,7 +2,7 @@
 //!
 //! Guarantees that a timer never fires before its due time, and that the call's writes and the
 //! change to its timer share one revision, so each run takes effect exactly once. A run that meets
-//! a cross-shard lock has no effect, and the timer remains due.
+//! a cross-shard lock or is preempted has no effect, and the timer remains due.
 
 use std::collections::BTreeSet;
 
@@ -121,6 +121,11 @@ pub fn fire<S: State>(
     if (!is_due && !is_injected(Bug::StaleTimer)) || state.header().timers_paused {
         return Ok(Outcome::Ticked.into());
     }
+    if let Some((key, revision)) = &run.after
+        && state.get(key)?.is_some_and(|previous| previous.mod_revision == *revision)
+    {
+        return Ok(Refusal::Preempted.into());
+    }
     if let Some(by) = state.resident().locks.holder(&run.key) {
         return Ok(Refusal::Locked { by }.into());
     }
@@ -147,7 +152,7 @@ pub fn fire<S: State>(
         }
     }
     let ended = match (&effect, effect.refusal()) {
-        (_, Some(Refusal::Locked { .. })) => return Ok(effect),
+        (_, Some(Refusal::Locked { .. } | Refusal::Preempted)) => return Ok(effect),
         (_, Some(refusal)) => Err(refusal.clone()),
         (Effect::Reply { called: Some(called), .. }, None) => Ok(called.ended.clone()),
         _ => return Ok(effect),

@@ -3,8 +3,9 @@
 //! ```text
 //! | 0x80 | count u8 | entry | entry ...
 //! entry:  as `codec::encode` writes it, or
-//!         | 0x81 | seed | request | command |   with the previous entry's other fields
-//!         | 0x82 | request | key | value |      a put that is otherwise like the previous entry
+//!         | 0x81 | seed | quantum | request | command |   with the previous entry's other fields
+//!         | 0x82 | request | key | value |                a put that is otherwise like the
+//! previous entry
 //! ```
 //!
 //! Batching amortizes Raft, log and network overhead. Guarantees that the entries are applied in
@@ -51,7 +52,10 @@ impl EntryBatch {
         } else if let Some(put) = put.filter(|_| self.ends_with_put) {
             append(&mut self.encoded, &(NEXT_PUT, &entry.request, put));
         } else {
-            append(&mut self.encoded, &(CONTINUED, entry.seed, &entry.request, &entry.command));
+            append(
+                &mut self.encoded,
+                &(CONTINUED, entry.seed, entry.quantum, &entry.request, &entry.command),
+            );
         }
         self.ends_with_put = put.is_some();
         self.count += 1;
@@ -87,7 +91,8 @@ fn as_put(entry: &Entry) -> Option<(&Key, &Value)> {
         && let Transact { reads, then, otherwise: None, return_values: false } = transact
         && let [Operation::Write(WriteOp::Set { key, value, expiry: Expiry::Never })] = &then[..]
     {
-        return (reads.is_empty() && entry.seed == 0).then_some((key, value));
+        return (reads.is_empty() && entry.seed == 0 && entry.quantum.is_none())
+            .then_some((key, value));
     }
     None
 }
@@ -134,7 +139,7 @@ impl<'a> EntryReader<'a> {
             (0, [], _) => return Ok(None),
             (0, rest, _) => return Err(CodecError::Trailing { bytes: rest.len() }),
             (_, [CONTINUED, rest @ ..], Some(entry)) => {
-                ((entry.seed, entry.request), self.rest) = take(rest)?;
+                ((entry.seed, entry.quantum, entry.request), self.rest) = take(rest)?;
                 (entry.command, self.rest) = take(self.rest)?;
             }
             (
@@ -174,6 +179,7 @@ mod tests {
         let caller = Caller::LOCAL;
         Entry {
             layout: Default::default(),
+            quantum: None,
             stamp,
             seed,
             caller,

@@ -46,6 +46,9 @@ pub struct Entry {
     pub claim: Option<Box<Claim>>,
     /// The layout by which the command was routed to this shard.
     pub layout: LayoutId,
+    /// The fuel that the leader's scheduler has granted to the entry's call. A call that needs more
+    /// has no effect, and is proposed again.
+    pub quantum: Option<Fuel>,
 }
 
 /// The operation that an entry performs.

@@ -50,6 +50,9 @@ pub struct CallInput<'a> {
     pub profile: ProfileId,
     /// The alias's fuel limit, which replaces the profile's.
     pub fuel_limit: Option<Fuel>,
+    /// If less than the limit, the call runs out of fuel after this much. Like any fault, that is
+    /// charged the whole limit.
+    pub quantum: Option<Fuel>,
 }
 
 /// The result of a call.

@@ -128,6 +128,9 @@ pub struct TimerRun {
     pub revision: Revision,
     /// The call's scope under the current access list, or `None` if the author was revoked.
     pub scope: Option<CallScope>,
+    /// The key and revision of the previous timer in the batch. If that one has not fired, neither
+    /// does this one, so preemption does not change their order.
+    pub after: Option<(Key, Revision)>,
 }
 
 /// The meaning of a write to a timer's record.

@@ -149,7 +149,7 @@ impl QueuedTimer {
         let timer = Timer::decode(&record.value)?;
         let key = self.key.clone();
         let scope = Some(timer.call.scope.clone());
-        Ok((timer, TimerRun { key, revision: record.mod_revision, scope }))
+        Ok((timer, TimerRun { key, revision: record.mod_revision, scope, after: None }))
     }
 }
 

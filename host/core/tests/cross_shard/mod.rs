@@ -58,6 +58,7 @@ impl World {
         let stamp = Timestamp::new(self.clock + self.ahead[usize::from(shard)]);
         let entry = Entry {
             layout: Default::default(),
+            quantum: None,
             stamp,
             seed: 1,
             caller: Caller::LOCAL,

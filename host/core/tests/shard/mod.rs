@@ -148,6 +148,7 @@ impl Shard {
             layout: self.router.layout(),
             request,
             command,
+            quantum: None,
         };
         let before = (self.model.header().revision, self.records());
         let applied = apply(&mut self.model, &Native, ShardId::new(0), &entry)?;

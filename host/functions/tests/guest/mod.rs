@@ -125,6 +125,7 @@ impl Shard {
             principal: None,
             profile: aspen_core::ids::ProfileId::FIRST,
             fuel_limit: None,
+            quantum: None,
         };
         // Borrow the concrete model, which is Sync, because `dyn View` is not guaranteed to be.
         let (functions, model) = (&self.functions, &self.model);

@@ -50,7 +50,17 @@ impl Requester {
         let request = Some(self.request);
         let claim = self.claim.as_deref().cloned().map(Box::new);
         let Self { caller, layout, .. } = *self;
-        encode(&Entry { stamp, seed, caller, tenant: None, request, command, claim, layout })
+        encode(&Entry {
+            stamp,
+            seed,
+            caller,
+            tenant: None,
+            request,
+            command,
+            claim,
+            layout,
+            quantum: None,
+        })
     }
 }
 

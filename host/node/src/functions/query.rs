@@ -126,7 +126,16 @@ impl QueryRun {
         let seed = rand::random();
         let caller = Caller::new(*from.as_bytes());
         let profile = ProfileId::FIRST;
-        let context = Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile };
+        let context = Context {
+            shard,
+            router,
+            time,
+            seed,
+            caller,
+            owner: Owner::ADMIN,
+            profile,
+            quantum: None,
+        };
         QueryRun { functions: node.functions().clone(), context, call }
     }
 

@@ -111,6 +111,7 @@ pub async fn run(
                 principal: own.scope.principal.as_deref(),
                 profile: header.profile,
                 fuel_limit: resolved.fuel_limit,
+                quantum: None,
             };
             let view = ReadTrace::new(&known);
             let result = call_in_scope(functions, &view, &input, &own, resolved.deployer(&own));

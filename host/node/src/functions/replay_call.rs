@@ -44,7 +44,8 @@ pub async fn replay_call(
     let profile = view.header().profile;
     let router = view.header().router;
     let seed = revision.get();
-    let context = Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile };
+    let context =
+        Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile, quantum: None };
     // The change log records only the caller's key, so use the caller's current roles.
     let client = runner.access.grants.find(PeerId::from_bytes(*caller.as_bytes()));
     let principal = client.and_then(|client| client.principal.get().cloned());

@@ -13,6 +13,7 @@ use aspen_core::sync::Mutex;
 use aspen_core::view::{HostError, View};
 use aspen_net::PeerId;
 use aspen_protocol::ErrorReply;
+use aspen_store::CallRun;
 use aspen_store::Pool;
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -66,7 +67,8 @@ pub async fn run_in_background<T: Send + 'static>(
         let result = work(&reporter);
         let report = reporter.report.lock().take();
         let took = started.elapsed();
-        scheduler.record_run(owner, &call, took, report.as_ref());
+        let run = CallRun { call: &call, quantum: None, took, report: report.as_ref() };
+        scheduler.record_run(owner, Executor::Background, run);
         drop(permit);
         // The receiver may have been dropped.
         drop(sender.send((result, Measured { report, queued: started - arrived, took })));

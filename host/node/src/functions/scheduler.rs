@@ -13,18 +13,24 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::function::{Call, CallReport};
-use aspen_core::ids::{ComponentHash, Owner, ShardId};
+use aspen_core::codec::decode;
+use aspen_core::entry::Outcome;
+use aspen_core::function::Call;
+use aspen_core::ids::{Owner, ShardId};
+use aspen_core::refusal::Refusal;
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_protocol::ErrorReply;
+use aspen_store::CallRun;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
+pub use self::costs::Estimate;
 pub use self::queues::Executor;
 
-use self::costs::{Costs, FunctionId};
+use self::costs::{Costs, FunctionId, measured};
 use self::queues::{Demand, Queues, Ticket};
-use crate::limits::{QUEUE_WAIT, SCHEDULER_SWEEP_INTERVAL, SCHEDULER_TICK};
+use crate::limits::{QUANTUM_FUEL_PER_NANO, QUEUE_WAIT, SCHEDULER_SWEEP_INTERVAL, SCHEDULER_TICK};
+use crate::replica::Replica;
 use crate::replication::LocalNode;
 
 /// A node's scheduler.
@@ -44,16 +50,6 @@ struct Inner {
 pub struct Permit {
     scheduler: Arc<Scheduler>,
     demand: Demand,
-}
-
-/// What the scheduler expects of a call.
-#[derive(Clone, Copy)]
-pub struct Estimate {
-    function: FunctionId,
-    /// The time that the call takes to run.
-    pub cost: Duration,
-    /// The component that last ran for this alias, if the function has run on this node.
-    pub component: Option<ComponentHash>,
 }
 
 /// A place in a queue, which is given up when dropped.
@@ -83,9 +79,24 @@ impl Scheduler {
     /// Estimates a call from the same principal's earlier calls of the function.
     pub fn estimate(&self, owner: Owner, call: &Call) -> Estimate {
         let function = FunctionId::new(owner, call);
-        let inner = self.inner.lock();
-        let component = inner.costs.component(function);
-        Estimate { function, cost: inner.costs.estimate(function), component }
+        Estimate { function, cost: self.inner.lock().costs.estimate(function), is_retry: false }
+    }
+
+    /// Adds the time that `count` calls spent on anything but running to their metrics.
+    pub fn record_latency(
+        &self,
+        replica: &Replica,
+        owner: Owner,
+        call: &Call,
+        count: usize,
+        took: Duration,
+    ) {
+        let last = self.inner.lock().costs.last(FunctionId::new(owner, call));
+        let Some((component, ran)) = last else { return };
+        let micros = took.saturating_sub(ran).as_micros() as u64;
+        replica
+            .reader
+            .record_calls(|log| log.record_queue_time(component, &call.function, micros, count));
     }
 
     /// Waits until the calls of one principal may run together.
@@ -132,18 +143,18 @@ impl Scheduler {
         self.inner.lock().queues.observe(owner, false);
     }
 
-    /// Records a run of a function. A call that was refused has no report.
-    pub fn record_run(
-        &self,
-        owner: Owner,
-        call: &Call,
-        took: Duration,
-        report: Option<&CallReport>,
-    ) {
-        let function = FunctionId::new(owner, call);
-        let mut inner = self.inner.lock();
-        let is_runaway = inner.costs.record(function, took, report);
-        inner.queues.observe(owner, is_runaway);
+    /// Records a run of a function.
+    pub fn record_run(&self, owner: Owner, executor: Executor, run: CallRun<'_>) {
+        let function = FunctionId::new(owner, run.call);
+        let Inner { costs, queues, .. } = &mut *self.inner.lock();
+        let granted = run.quantum.map(|it| Duration::from_nanos(it.get() / QUANTUM_FUEL_PER_NANO));
+        let expected = granted.unwrap_or_else(|| costs.estimate(function));
+        // Smaller errors cancel out.
+        if let Some(cost) = measured(run.took, run.report).checked_sub(2 * expected) {
+            let overrun = [Estimate { function, cost, is_retry: false }];
+            queues.charge_overrun(Instant::now(), &Demand::calls(costs, owner, executor, &overrun));
+        }
+        queues.observe(owner, costs.record(function, run.took, run.report));
     }
 
     /// Resumes throttled calls and expires unused state, until the node is dropped.
@@ -157,9 +168,7 @@ impl Scheduler {
                 let Some(node) = node.upgrade() else { return };
                 let sync = Duration::from_micros(node.opener().log.commits().quantile(500));
                 swept = Instant::now();
-                let mut inner = self.inner.lock();
-                inner.queues.sweep(swept, sync + node.timing().round_trip());
-                inner.costs.age();
+                self.inner.lock().queues.sweep(swept, sync + node.timing().round_trip());
             }
             let backlogged = self.inner.lock().queues.backlogged();
             backlogged.into_iter().for_each(|it| self.dispatch(self.inner.lock(), it));
@@ -173,12 +182,7 @@ impl Scheduler {
         calls: &[Estimate],
     ) -> Arrival<'a> {
         let mut inner = self.inner.lock();
-        let mut demand = Demand::plain(owner, executor);
-        // A batch waits in the queue of its most expensive function.
-        if let Some(largest) = calls.iter().max_by_key(|call| call.cost) {
-            let cost = calls.iter().map(|call| call.cost).sum();
-            demand = Demand::calls(&inner.costs, executor, largest.function, cost);
-        }
+        let demand = Demand::calls(&inner.costs, owner, executor, calls).revised(&inner.costs);
         if inner.queues.try_start(Instant::now(), &demand) {
             return Arrival::Started(Permit { scheduler: self.clone(), demand });
         }
@@ -203,6 +207,21 @@ impl Scheduler {
         for (sender, demand) in started {
             let permit = Permit { scheduler: self.clone(), demand };
             drop(sender.map(|sender| sender.send(permit)));
+        }
+    }
+}
+
+/// Returns true if an encoded outcome asks for the call to be proposed again.
+pub fn is_preempted(outcome: &[u8]) -> bool {
+    Outcome::is_refusal(outcome)
+        && matches!(decode(outcome), Ok(Outcome::Refused(Refusal::Preempted)))
+}
+
+impl Permit {
+    /// Updates the estimates for which the permit was requested to those that it covers.
+    pub fn revise(&self, calls: &mut [Estimate]) {
+        if let [call] = calls {
+            call.cost = self.demand.cost;
         }
     }
 }

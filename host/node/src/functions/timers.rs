@@ -1,31 +1,32 @@
 //! Proposes the entries that fire due timers, and lists timers.
 //!
-//! Guarantees that a shard has at most one batch of timers in flight, so a backlog shares the log
-//! with other requests, and that owners take turns. Each run is authorized under the current access
+//! Guarantees that a shard has at most one batch of timers in flight per owner, so a backlog shares
+//! the log with other requests and owners. Each run is authorized under the current access
 //! list and charged to its author's budget. Apply ignores a run whose timer has changed, so
 //! competing leaders at worst propose no-ops.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 use std::sync::{Arc, Weak};
 
 use aspen_core::access::AccessList;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Entry, EntryBatch};
+use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Name, Owner, Revision, ShardId, Timestamp};
-use aspen_core::state::{
-    Header, QueuedTimer, Timer, TimerId, TimerPage, TimerQueue, TimerRun, TimerState,
-};
+use aspen_core::state::{Header, QueuedTimer, Timer, TimerId, TimerPage, TimerQueue, TimerState};
 use aspen_core::view::{HostError, View};
 use aspen_net::PeerId;
 use aspen_protocol::authorize::authorize_timer;
 use aspen_protocol::{ErrorReply, cost, request};
-use tokio::time::Instant;
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, timeout};
 
 use crate::access::{self, KnownClient, Meter, budgets};
 use crate::cross_shard::wait_for;
 use crate::functions::runner::FunctionRunner;
-use crate::functions::scheduler::Executor;
+use crate::functions::scheduler::{Estimate, Executor, is_preempted};
 use crate::limits::{
     EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LOCKED_WAIT, TIMER_BATCH_BYTES, TIMER_BATCH_MAX,
     TIMER_LOOKAHEAD_MS, TIMER_REWIND_INTERVAL,
@@ -42,6 +43,23 @@ struct Progress {
     rewind: Option<Instant>,
     /// No timer is due before this time, unless timers have changed since this revision.
     idle: Option<(Revision, Timestamp)>,
+}
+
+/// How an owner's last batch ended.
+#[derive(Clone, Copy, Default)]
+struct Pace {
+    fired: usize,
+    /// The estimate for the next timer, if it was preempted.
+    retry: Option<Estimate>,
+}
+
+/// A timer in a batch.
+struct Run {
+    queued: QueuedTimer,
+    call: Call,
+    owner: Owner,
+    estimate: Option<Estimate>,
+    payers: Payers,
 }
 
 /// The budgets that pay for a run. While it exists, changes to the author's access wait.
@@ -143,53 +161,71 @@ impl Payers {
     }
 }
 
-/// Fires one batch per owner in turn, as long as any timer fires.
+/// Keeps a batch of each owner's timers in flight, as long as any timer fires.
 async fn drain(
     runner: &Weak<FunctionRunner>,
     replica: &Replica,
     progress: &mut Progress,
 ) -> Option<()> {
-    // Batches start small, so that the scheduler learns what a function costs.
-    let mut sizes: BTreeMap<Owner, usize> = BTreeMap::new();
+    let mut running = FuturesUnordered::new();
+    // `None` while the owner has a batch in flight.
+    let mut paces: BTreeMap<Owner, Option<Pace>> = BTreeMap::new();
     loop {
         let runner =
             runner.upgrade().filter(|it| it.node.leads(replica.id) && replica.has_quorum())?;
         let now = replica.now();
-        let mut fired = 0;
         let owners = replica.reader.read(|view, header| progress.due_owners(view, &header, now));
         for owner in owners.ok()? {
-            let queue = progress.queues.get_mut(&owner)?;
-            let size = sizes.entry(owner).or_insert(1);
-            let due = replica.reader.read(|view, _| {
-                let due = queue.peek(view, Some(now), *size)?.into_iter();
-                due.map(|queued| Ok((queued.load(view)?, queued))).collect()
+            let Some(pace) = paces.insert(owner, None).unwrap_or(Some(Pace::default())) else {
+                continue;
+            };
+            let mut queue = progress.queues.get(&owner)?.clone();
+            let runner = runner.clone();
+            let rewind = progress.rewind;
+            running.push(async move {
+                let pace = fire(&runner, replica, &mut queue, pace).await?;
+                Some((owner, pace, queue, rewind))
             });
-            let count = fire(&runner, replica, queue, due.ok()?).await?;
-            *size = (2 * count).clamp(1, TIMER_BATCH_MAX);
-            fired += count;
         }
-        if fired == 0 {
-            return Some(());
+        while let Ok(done) = timeout(EXPIRY_CHECK_INTERVAL, running.next()).await {
+            let (owner, pace, queue, rewind) = done??;
+            if rewind == progress.rewind {
+                progress.queues.insert(owner, queue);
+            }
+            paces.insert(owner, Some(pace));
+            if pace.fired > 0 || pace.retry.is_some() {
+                break;
+            }
         }
     }
 }
 
-/// Proposes as many of `due` as budgets and the scheduler allow, and returns their number.
+/// Proposes as many of an owner's due timers as budgets and the scheduler allow.
 async fn fire(
     runner: &FunctionRunner,
     replica: &Replica,
     queue: &mut TimerQueue,
-    due: Vec<((Timer, TimerRun), QueuedTimer)>,
-) -> Option<usize> {
+    mut pace: Pace,
+) -> Option<Pace> {
+    // Batches start small, so that the scheduler learns what a function costs.
+    let size = (2 * pace.fired).clamp(1, TIMER_BATCH_MAX);
+    let due = replica.reader.read(|view, _| {
+        let due = queue.peek(view, Some(replica.now()), size)?.into_iter();
+        due.map(|queued| Ok((queued.load(view)?, queued))).collect::<Result<Vec<_>, _>>()
+    });
     access::ensure_current(&runner.access).await.ok()?;
     let mut entries = EntryBatch::default();
-    let mut paying = vec![];
+    let mut runs = vec![];
     let mut permits = vec![];
     let executor = Executor::Log(replica.id);
     let stamp = replica.now();
-    for ((mut timer, mut run), queued) in due {
+    let arrived = Instant::now();
+    let mut previous = None;
+    for ((mut timer, mut run), queued) in due.ok()? {
         let mut payers = Payers::default();
         let mut owner = Owner::ADMIN;
+        let mut estimate = None;
+        run.after = previous.replace((run.key.clone(), run.revision));
         run.scope = None;
         if let Some(author) = author_of(runner, &timer) {
             let call = &mut timer.call;
@@ -201,40 +237,49 @@ async fn fire(
                 break;
             }
             // Only the first timer of a batch waits.
-            let estimate = [runner.scheduler.estimate(owner, call)];
-            let permit = if paying.is_empty() {
-                runner.scheduler.admit(owner, executor, &estimate).await.ok()
+            let first = pace.retry.take().unwrap_or_else(|| runner.scheduler.estimate(owner, call));
+            let calls = slice::from_mut(estimate.insert(first));
+            let permit = if runs.is_empty() {
+                runner.scheduler.admit(owner, executor, calls).await.ok()
             } else {
-                runner.scheduler.try_admit(owner, executor, &estimate)
+                runner.scheduler.try_admit(owner, executor, calls)
             };
             let Some(permit) = permit else { break };
+            permit.revise(calls);
             permits.push(permit);
             payers.meters().for_each(|meter| meter.charge(1));
-            run.scope = Some(timer.call.scope);
+            run.scope = Some(timer.call.scope.clone());
         }
         let tenant = (!owner.is_admin()).then(|| owner.into());
         let command = Command::FireTimer(run);
-        let seed = rand::random();
-        let caller = Caller::LOCAL;
-        let request = None;
-        let claim = None;
+        let quantum = estimate.and_then(|it| it.quantum());
         let layout = replica.reader.router().layout();
-        entries.push(&Entry { stamp, seed, caller, tenant, request, command, claim, layout });
-        paying.push(payers);
-        queue.skip(&queued);
+        entries.push(&Entry { stamp, tenant, quantum, ..replica.entry(layout, command) });
+        runs.push(Run { queued, call: timer.call, owner, estimate, payers });
         if entries.bytes() > TIMER_BATCH_BYTES {
             break;
         }
     }
-    if paying.is_empty() {
-        return Some(0);
+    let mut pace = Pace::default();
+    if runs.is_empty() {
+        return Some(pace);
     }
     let outcomes = replica.propose_batched(&entries, Some(Box::new(permits))).await.ok()?;
-    for (payers, outcome) in paying.iter().zip(&outcomes) {
+    let took = arrived.elapsed();
+    let mut is_stopped = false;
+    for (run, outcome) in runs.iter().zip(&outcomes) {
         let units = decode(outcome).map_or(0, |outcome| cost::of_outcome(&outcome));
-        payers.meters().for_each(|meter| meter.charge(units));
+        run.payers.meters().for_each(|meter| meter.charge(units));
+        if !is_stopped && is_preempted(outcome) {
+            is_stopped = true;
+            pace.retry = run.estimate.map(Estimate::raised);
+        } else if !is_stopped {
+            runner.scheduler.record_latency(replica, run.owner, &run.call, 1, took);
+            queue.skip(&run.queued);
+            pace.fired += 1;
+        }
     }
-    Some(paying.len())
+    Some(pace)
 }
 
 /// Returns a timer's author, if still authorized. Returns `Some(None)` if the author is not a

@@ -28,7 +28,7 @@ use crate::config::directory::Identity;
 use crate::config::{NodeConfig, Timing, raft_config};
 use crate::cross_shard::Attempts;
 use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
-use crate::functions::{FunctionRunner, Scheduler};
+use crate::functions::{Executor, FunctionRunner, Scheduler};
 use crate::limits::{BOOTSTRAP_WAIT, CONCURRENT_OPENS_MAX, FORWARDED_REQUESTS_MAX, HANDOVER_WAIT};
 use crate::monitoring::RequestRecorder;
 use crate::node::dispatch::Features;
@@ -96,8 +96,8 @@ impl ShardedRaftNode {
             raft,
             transport,
             functions,
-            on_applied: Arc::new(move |owner, call| match call {
-                Some((call, took, report)) => observer.record_run(owner, call, took, report),
+            on_applied: Arc::new(move |shard, owner, run| match run {
+                Some(run) => observer.record_run(owner, Executor::Log(shard), run),
                 None => observer.record_entry(owner),
             }),
             clock: Arc::new(NodeClock::new(clock)),

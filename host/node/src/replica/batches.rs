@@ -191,6 +191,7 @@ mod tests {
         let mut batch = EntryBatch::default();
         batch.push(&Entry {
             layout: Default::default(),
+            quantum: None,
             stamp,
             seed: 0,
             caller,

@@ -54,7 +54,17 @@ impl Replica {
         let stamp = self.now();
         let seed = rand::random();
         let caller = Caller::LOCAL;
-        Entry { stamp, seed, caller, tenant: None, claim: None, request: None, command, layout }
+        Entry {
+            stamp,
+            seed,
+            caller,
+            tenant: None,
+            claim: None,
+            request: None,
+            command,
+            layout,
+            quantum: None,
+        }
     }
 
     /// Proposes an encoded entry and waits for its encoded outcome.

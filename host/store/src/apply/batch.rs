@@ -112,7 +112,7 @@ impl ApplyWorker {
                     && observed.replace(entry.owner()) != Some(entry.owner())
                     && let Some(observer) = calls.observer.get()
                 {
-                    observer(entry.owner(), None);
+                    observer(shard, entry.owner(), None);
                 }
                 record_call(calls, took, (index, state.header().clock), entry, called);
                 if is_awaited {
@@ -134,8 +134,8 @@ fn record_call(
     entry: &Entry,
     mut called: Option<CallReport>,
 ) {
-    let at =
-        |caller| CallOrigin { index, time, caller, owner: entry.owner(), request: entry.request };
+    let Entry { request, quantum, .. } = *entry;
+    let at = |caller| CallOrigin { index, time, caller, owner: entry.owner(), request, quantum };
     match (called.as_mut().and_then(|called| called.timer.take()), &entry.command) {
         (Some(timer), _) => calls.applied(took, at(timer.1), &timer.0, called),
         (None, Command::Call(call)) => calls.applied(took, at(entry.caller), call, called),

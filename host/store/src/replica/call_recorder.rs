@@ -6,13 +6,20 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aspen_core::function::{Call, CallLog, CallRecord, CallReport};
-use aspen_core::ids::{Caller, ComponentRef, LogIndex, Owner, RequestId, ShardId, Timestamp};
+use aspen_core::ids::{Caller, ComponentRef, Fuel, LogIndex, Owner, RequestId, ShardId, Timestamp};
 use aspen_core::sync::Mutex;
 
-/// A callback for the work that principals cause in apply. For a call, it also receives the locally
-/// measured duration and, unless the call was refused, its report.
-pub type ApplyObserver =
-    Arc<dyn Fn(Owner, Option<(&Call, Duration, Option<&CallReport>)>) + Send + Sync>;
+/// A callback for the work that principals cause in apply, which may be a call.
+pub type ApplyObserver = Arc<dyn Fn(ShardId, Owner, Option<CallRun<'_>>) + Send + Sync>;
+
+/// One run of a function on this node.
+pub struct CallRun<'a> {
+    pub call: &'a Call,
+    pub quantum: Option<Fuel>,
+    pub took: Duration,
+    /// `None` if the call was refused or preempted.
+    pub report: Option<&'a CallReport>,
+}
 
 /// A call's log entry, entry time, caller and request.
 pub struct CallOrigin {
@@ -20,6 +27,7 @@ pub struct CallOrigin {
     pub time: Timestamp,
     pub caller: Caller,
     pub owner: Owner,
+    pub quantum: Option<Fuel>,
     /// The ID of the client's request, or `None` for a timer.
     pub request: Option<RequestId>,
 }
@@ -40,7 +48,8 @@ impl CallRecorder {
     /// Records an applied call and notifies the observer.
     pub fn applied(&self, took: Duration, at: CallOrigin, call: &Call, called: Option<CallReport>) {
         if let Some(observer) = self.observer.get() {
-            observer(at.owner, Some((call, took, called.as_ref())));
+            let run = CallRun { call, quantum: at.quantum, took, report: called.as_ref() };
+            observer(self.shard, at.owner, Some(run));
         }
         self.record(took, at, (&call.component, &call.function), called);
     }

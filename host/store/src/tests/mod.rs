@@ -97,6 +97,7 @@ pub fn proposal(index: u64, request: Option<RequestId>, command: Command) -> Raf
     let caller = Caller::LOCAL;
     let entry = aspen_core::entry::Entry {
         layout: Default::default(),
+        quantum: None,
         stamp,
         seed: index,
         caller,

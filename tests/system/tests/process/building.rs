@@ -297,7 +297,7 @@ fn process_derived_wit_describes_the_rust_functions() {
     let mistakes = [
         ("#[export(tag = b)] fn f(a: u8) {}", "there is no such parameter"),
         ("#[export(tag = a.b)] fn f(a: u8) {}", "there is no such field"),
-        ("#[export(tag = a)] fn f(a: f32) {}", "a tag must be a string or an integer"),
+        ("#[export(tag = a)] fn f(a: f32) {}", "a tag must be a string, an integer or a UUID"),
         ("#[export(readonly)] fn f() {}", "expected tag = PARAMETER, read_only or cross_shard"),
         ("#[export] fn f(a: usize) {}", "use a fixed-width number"),
         ("struct A(Vec<A>); #[export] fn f(a: A) {}", "cannot be recursive"),

@@ -23,6 +23,7 @@ fn start() -> Node {
 fn import(node: &Node, count: u32) {
     let rest = concat!(
         r#""title":"twenty-four bytes of text","status":"open","digest":"01","votes":{},"#,
+        r#""review":null,"#,
         r#""weight":1798811425123456800,"unit_price":"0.1","opened_at":"2030-01-31 09:00:00+01""#,
     );
     let rows = (0..count).map(|id| format!("{{\"team\":\"{TEAM}\",\"id\":{id},{rest}}}\n"));

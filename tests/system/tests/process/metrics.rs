@@ -68,9 +68,9 @@ fn process_metrics_are_accepted_by_production_tools() {
         "aspen_shard_commits_total{node=\"1\",shard=\"1\"} ",
         "aspen_requests_total{node=\"1\",kind=\"write\",end=\"conflict\"} 1",
         "aspen_request_duration_seconds_bucket{node=\"1\",kind=\"call\",le=\"+Inf\"} 1",
-        "aspen_function_calls_total{node=\"1\",component=\"bank\",function=\"open\",\
+        "aspen_function_calls_total{node=\"1\",component=\"bank\",function=\"open\",kind=\"call\",\
          end=\"returned\"} 1",
-        "aspen_function_fuel_total{node=\"1\",component=\"bank\",function=\"open\"}",
+        "aspen_function_fuel_total{node=\"1\",component=\"bank\",function=\"open\",kind=\"call\"}",
         "aspen_watch_lag_seconds_count{node=\"1\"} 1",
         "aspen_principal_requests_total{node=\"1\",principal=\"root\"}",
     ] {

@@ -7,23 +7,32 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aspen_core::function::{Call, CallEndKind, CallReport, GuestFault};
-use aspen_core::ids::{ComponentHash, ComponentRef, Owner};
+use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, Owner};
 
-use crate::limits::{CALL_COST_MIN, FUEL_NANOS_MAX, FUNCTIONS_KNOWN_MAX, LOG_WORK};
+use crate::limits::{
+    CALL_COST_MIN, FUEL_NANOS_MAX, FUNCTIONS_KNOWN_MAX, LOG_WORK, QUANTUM_FUEL_PER_NANO,
+    QUANTUM_GROWTH,
+};
 
 /// The weight of a new measurement is one in this many, as in TCP's estimator (RFC 6298).
 const SMOOTHING: u32 = 8;
 
-/// An estimate stays within this factor of its recent peak. Otherwise a client could alternate
-/// between lowering it with cheap arguments and filling the log with expensive ones.
-const PEAK_RATIO: u32 = 32;
-
-/// A peak loses one part in this many per sweep.
-const PEAK_DECAY: u32 = 32;
+/// A quantum is at least this many times a function's usual fuel, however fast it uses fuel.
+const QUANTUM_MARGIN: u64 = 4;
 
 /// A principal, and a hash of the alias and the name of a function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FunctionId(pub Owner, pub u64);
+
+/// What the scheduler expects of a call.
+#[derive(Clone, Copy, Debug)]
+pub struct Estimate {
+    pub(super) function: FunctionId,
+    /// The time that the call takes to run.
+    pub cost: Duration,
+    /// True if the call has been preempted, so that its function's other calls say little about it.
+    pub(super) is_retry: bool,
+}
 
 #[derive(Default)]
 pub struct Costs {
@@ -34,7 +43,7 @@ pub struct Costs {
 #[derive(Default)]
 struct Cost {
     mean: Duration,
-    peak: Duration,
+    last: Duration,
     /// True if the last call ran out of fuel.
     is_runaway: bool,
     component: Option<ComponentHash>,
@@ -51,32 +60,47 @@ impl FunctionId {
     }
 }
 
+impl Estimate {
+    /// Returns the fuel after which apply preempts the call. A call that fills the log has no
+    /// bound.
+    pub fn quantum(&self) -> Option<Fuel> {
+        let nanos = self.cost.as_nanos() as u64;
+        (self.cost < LOG_WORK).then(|| Fuel::new(nanos * QUANTUM_FUEL_PER_NANO))
+    }
+
+    /// Returns the estimate for the next attempt of a preempted call.
+    pub fn raised(self) -> Estimate {
+        Estimate { cost: (self.cost * QUANTUM_GROWTH).min(LOG_WORK), is_retry: true, ..self }
+    }
+}
+
 impl Costs {
     /// Returns the expected duration of a call. A function that has not run is assumed to be slow.
     pub fn estimate(&self, function: FunctionId) -> Duration {
-        self.functions.get(&function).map_or(LOG_WORK, |it| it.mean.max(it.peak / PEAK_RATIO))
+        self.functions.get(&function).map_or(LOG_WORK, |it| it.mean)
     }
 
     pub fn is_runaway(&self, function: FunctionId) -> bool {
         self.functions.get(&function).is_some_and(|it| it.is_runaway)
     }
 
-    pub fn component(&self, function: FunctionId) -> Option<ComponentHash> {
-        self.functions.get(&function)?.component
+    /// Returns the component and the duration of a function's last call.
+    pub fn last(&self, function: FunctionId) -> Option<(ComponentHash, Duration)> {
+        self.functions.get(&function).and_then(|it| Some((it.component?, it.last)))
     }
 
     /// Records a call. Returns true if it ran out of fuel.
     pub fn record(&mut self, id: FunctionId, took: Duration, report: Option<&CallReport>) -> bool {
-        let took = match report.map(|it| it.fuel.get()) {
-            // Functions take no simulated time.
-            Some(fuel) if cfg!(madsim) => Duration::from_nanos(fuel),
-            // Any longer, and the thread was preempted or waited for the compiler.
-            Some(fuel) => took.min(Duration::from_nanos(fuel.saturating_mul(FUEL_NANOS_MAX))),
-            // Most refused calls never run, so they say nothing about the function.
-            None if took <= self.estimate(id) => return self.is_runaway(id),
-            None => took,
-        };
-        let took = took.max(CALL_COST_MIN);
+        let last = took;
+        let took = measured(took, report);
+        // Most refused calls never run, so they say nothing about the function.
+        if report.is_none() && took <= self.estimate(id) {
+            return self.is_runaway(id);
+        }
+        // The fuel of a fault is the limit, not what the call used.
+        let exact = report.filter(|it| !matches!(it.ended, CallEndKind::Faulted(_)));
+        let least = exact.map_or(0, |it| it.fuel.get() * QUANTUM_MARGIN / QUANTUM_FUEL_PER_NANO);
+        let took = took.max(Duration::from_nanos(least)).max(CALL_COST_MIN);
         if self.functions.len() >= FUNCTIONS_KNOWN_MAX && !self.functions.contains_key(&id) {
             let oldest = self.functions.values().map(|it| it.last_run).min();
             self.functions.retain(|_, it| Some(it.last_run) != oldest);
@@ -85,16 +109,22 @@ impl Costs {
         self.runs += 1;
         cost.last_run = self.runs;
         cost.mean = (cost.mean * (SMOOTHING - 1) + took) / SMOOTHING;
-        cost.peak = cost.peak.max(cost.mean);
+        cost.last = last;
         if let Some(report) = report {
             cost.is_runaway = matches!(report.ended, CallEndKind::Faulted(GuestFault::OutOfFuel));
             cost.component = Some(report.component);
         }
         cost.is_runaway
     }
+}
 
-    /// Lets the peaks decay.
-    pub fn age(&mut self) {
-        self.functions.values_mut().for_each(|it| it.peak -= it.peak / PEAK_DECAY);
+/// Returns the part of a call's duration that the function is responsible for.
+pub fn measured(took: Duration, report: Option<&CallReport>) -> Duration {
+    match report.map(|it| it.fuel.get()) {
+        // Functions take no simulated time.
+        Some(fuel) if cfg!(madsim) => Duration::from_nanos(fuel),
+        // Any longer, and the thread waited for a core or for the compiler.
+        Some(fuel) => took.min(Duration::from_nanos(fuel.saturating_mul(FUEL_NANOS_MAX))),
+        None => took,
     }
 }

@@ -22,9 +22,10 @@ use aspen_core::access::Ledger;
 use aspen_core::ids::{Owner, ShardId};
 use tokio::time::Instant;
 
-use super::costs::{Costs, FunctionId};
+use super::costs::{Costs, Estimate, FunctionId};
 use crate::limits::{
-    ANTICIPATION, LOG_WORK, QUEUE_WAIT, QUEUED_MAX, SCHEDULER_SWEEP_INTERVAL, SHARE_BURST,
+    ANTICIPATION, BACKGROUND_WORK_MIN, LOG_WORK, QUEUE_WAIT, QUEUED_MAX, SCHEDULER_SWEEP_INTERVAL,
+    SHARE_BURST,
 };
 
 /// Where a call runs.
@@ -44,9 +45,9 @@ pub struct Demand {
     pub executor: Executor,
     party: Party,
     function: FunctionId,
-    cost: Duration,
-    /// The function's estimate when `cost` was computed.
-    estimate: Duration,
+    pub cost: Duration,
+    /// For a single call, the lowest cost that a revision may give it. A batch is not revised.
+    floor: Option<Duration>,
 }
 
 /// The holder of a share. All administrators are one principal, as are all clients of a cluster
@@ -112,25 +113,33 @@ impl Demand {
     pub fn plain(owner: Owner, executor: Executor) -> Demand {
         let party = Party::Principal(owner);
         let function = FunctionId(owner, 0);
-        Demand { executor, party, function, cost: Duration::ZERO, estimate: Duration::ZERO }
+        Demand { executor, party, function, cost: Duration::ZERO, floor: None }
     }
 
-    /// Calls that take `cost` in total, and wait in the queue of `function`.
-    pub fn calls(costs: &Costs, executor: Executor, function: FunctionId, cost: Duration) -> Self {
-        let party = Party::new(function.0, costs.is_runaway(function));
-        Demand { executor, party, function, cost, estimate: costs.estimate(function) }
+    /// A principal's calls, which wait in the queue of the most expensive one.
+    pub fn calls(costs: &Costs, owner: Owner, executor: Executor, calls: &[Estimate]) -> Demand {
+        let Some(largest) = calls.iter().max_by_key(|call| call.cost) else {
+            return Demand::plain(owner, executor);
+        };
+        let function = largest.function;
+        let party = Party::new(owner, costs.is_runaway(function));
+        let cost = calls.iter().map(|call| call.cost).sum();
+        let floor = (calls.len() == 1).then(|| cost * u32::from(largest.is_retry));
+        Demand { executor, party, function, cost, floor }
     }
 
-    /// Applies what has been measured while the demand was queued.
-    fn revised(self, costs: &Costs) -> Demand {
-        let estimate = costs.estimate(self.function);
-        let nanos = self.cost.as_nanos() * estimate.as_nanos() / self.estimate.as_nanos().max(1);
-        Demand { cost: Duration::from_nanos(nanos as u64), estimate, ..self }
+    /// Applies what has been measured since the estimate.
+    pub fn revised(self, costs: &Costs) -> Demand {
+        let revised = self.floor.map(|floor| costs.estimate(self.function).max(floor));
+        Demand { cost: revised.unwrap_or(self.cost), ..self }
     }
 
     /// Returns the capacity that the demand occupies. A long call leaves some for short ones.
     fn work(&self) -> Duration {
-        self.cost.min(LOG_WORK)
+        match self.executor {
+            Executor::Log(_) => self.cost.min(LOG_WORK),
+            Executor::Background => self.cost.clamp(BACKGROUND_WORK_MIN, LOG_WORK),
+        }
     }
 }
 
@@ -151,7 +160,7 @@ impl Queues {
         self.node.refresh(now);
         let is_first = self.lanes.entry(demand.executor).or_default().queues.is_empty();
         let may_start = demand.cost.is_zero()
-            || (is_first && self.fits(demand) && !self.is_throttled(now, demand));
+            || (is_first && self.fits(demand) && !self.is_throttled(now, Ticket::MAX, demand));
         if may_start {
             self.start(now, demand);
         }
@@ -201,8 +210,8 @@ impl Queues {
         let mut is_throttled = false;
         while let Some(lane) = self.lanes.get(&executor) {
             let heads = lane.heads().map(|(ticket, demand)| (ticket, demand.revised(costs)));
-            let eligible = heads.filter(|(_, demand)| {
-                let must_wait = self.is_throttled(now, demand);
+            let eligible = heads.filter(|(ticket, demand)| {
+                let must_wait = self.is_throttled(now, *ticket, demand);
                 is_throttled |= must_wait;
                 !must_wait
             });
@@ -227,9 +236,9 @@ impl Queues {
         lane.parties.advance(demand.party, demand.cost);
         lane.functions.entry(demand.party).or_default().advance(demand.function, demand.cost);
         if demand.executor != Executor::Background {
-            lane.resource.charge(now, demand, 1);
+            lane.resource.charge(now, demand, 1, SHARE_BURST);
         }
-        self.node.charge(now, demand, self.cores);
+        self.node.charge(now, demand, self.cores, SHARE_BURST);
     }
 
     /// Ends a demand. Returns true if its executor has queued demands.
@@ -242,6 +251,17 @@ impl Queues {
         let lane = self.lanes.entry(demand.executor).or_default();
         lane.work -= demand.work();
         !lane.queues.is_empty()
+    }
+
+    /// Charges the time by which a call that this node started has exceeded its estimate.
+    pub fn charge_overrun(&mut self, now: Instant, demand: &Demand) {
+        let Some(lane) = self.lanes.get_mut(&demand.executor) else { return };
+        let Some(finish) = lane.parties.finish.get_mut(&demand.party) else { return };
+        *finish += demand.cost;
+        if demand.executor != Executor::Background {
+            lane.resource.charge(now, demand, 1, QUEUE_WAIT);
+        }
+        self.node.charge(now, demand, self.cores, QUEUE_WAIT);
     }
 
     /// Records that a principal uses this node's cores, although another node may schedule it.
@@ -282,9 +302,18 @@ impl Queues {
         self.lanes[&demand.executor].work + demand.work() <= capacity + LOG_WORK / 2
     }
 
-    fn is_throttled(&self, now: Instant, demand: &Demand) -> bool {
-        self.node.throttles(now, demand)
-            || self.lanes[&demand.executor].resource.throttles(now, demand)
+    fn is_throttled(&self, now: Instant, ticket: Ticket, demand: &Demand) -> bool {
+        let on_shard =
+            |it: &Demand| self.lanes[&it.executor].resource.throttles(now, it, SHARE_BURST);
+        let is_ahead = |(older, it): (Ticket, Demand)| {
+            it.party == demand.party && older < ticket && self.fits(&it) && !on_shard(&it)
+        };
+        // The last half of a party's burst is kept for its oldest call. Otherwise, one executor
+        // could take the party's whole share of the node.
+        on_shard(demand)
+            || self.node.throttles(now, demand, SHARE_BURST)
+            || (self.node.throttles(now, demand, SHARE_BURST / 2)
+                && self.lanes.values().flat_map(Lane::heads).any(is_ahead))
     }
 
     fn update(&mut self, demand: &Demand, change: impl Fn(&mut Usage)) {
@@ -334,7 +363,7 @@ impl Resource {
     }
 
     /// Charges a demand to its party's share, if the party has rivals.
-    fn charge(&mut self, now: Instant, demand: &Demand, parallelism: u32) {
+    fn charge(&mut self, now: Instant, demand: &Demand, parallelism: u32, debt_max: Duration) {
         if self.rivals(now, demand).next().is_none() {
             return;
         }
@@ -343,12 +372,12 @@ impl Resource {
         let cost = demand.cost * shares / parallelism;
         let covered_at = &mut self.0.entry(demand.party).or_default().covered_at;
         // Time that nobody else wanted is not owed.
-        let start = covered_at.map_or(now, |at| at.clamp(now, now + SHARE_BURST));
+        let start = covered_at.map_or(now, |at| at.clamp(now, now + debt_max));
         *covered_at = Some(start + cost.min(QUEUE_WAIT));
     }
 
-    fn throttles(&self, now: Instant, demand: &Demand) -> bool {
-        self.0.get(&demand.party).is_some_and(|it| it.covered_at > Some(now + SHARE_BURST))
+    fn throttles(&self, now: Instant, demand: &Demand, burst: Duration) -> bool {
+        self.0.get(&demand.party).is_some_and(|it| it.covered_at > Some(now + burst))
             && self.rivals(now, demand).any(|it| it.queued == 0)
     }
 

@@ -109,8 +109,17 @@ pub(super) async fn resolve(
         let caller = Caller::LOCAL;
         let request = None;
         let layout = shards[at].state.header().router.layout();
-        let entry =
-            Entry { stamp, seed, caller, tenant: None, claim: None, request, command, layout };
+        let entry = Entry {
+            stamp,
+            seed,
+            caller,
+            tenant: None,
+            claim: None,
+            request,
+            command,
+            layout,
+            quantum: None,
+        };
         shards[at].state.apply_own(functions, &entry)?;
     }
     Ok(evidence.doubts.into_iter().collect())

@@ -33,13 +33,18 @@ fn client(owner: u64, function: u64, micros: u64, in_flight: usize) -> Client {
     Client { function, cost, in_flight, think: STEP, is_runaway: false }
 }
 
-fn report(is_runaway: bool) -> CallReport {
+fn demand(costs: &Costs, executor: Executor, function: FunctionId) -> Demand {
+    let estimate = Estimate { function, cost: costs.estimate(function), is_retry: false };
+    Demand::calls(costs, function.0, executor, &[estimate])
+}
+
+fn report(cost: Duration, is_runaway: bool) -> CallReport {
     let ended = if is_runaway {
         CallEndKind::Faulted(GuestFault::OutOfFuel)
     } else {
         CallEndKind::Returned
     };
-    let fuel = Fuel::new(1 << 40);
+    let fuel = Fuel::new(cost.as_nanos() as u64);
     CallReport { component: ComponentHash::of(b""), ended, fuel, log: vec![], timer: None }
 }
 
@@ -58,7 +63,7 @@ fn simulate<const N: usize>(commit_ms: u64, clients: [Client; N]) -> [Served; N]
         while let Some((_, ticket, demand)) = log.pop_front_if(|(end, ..)| *end <= now) {
             let (at, sent): (usize, Instant) = waiting.remove(&ticket).unwrap();
             let Client { function, cost, think, is_runaway, .. } = clients[at];
-            costs.record(function, cost, Some(&report(is_runaway)));
+            costs.record(function, cost, Some(&report(cost, is_runaway)));
             queues.finish(now, &demand);
             // The first third of the run is a warm-up.
             if now > start + RUN / 3 {
@@ -69,7 +74,7 @@ fn simulate<const N: usize>(commit_ms: u64, clients: [Client; N]) -> [Served; N]
         }
         for (at, sent) in due.extract_if(.., |(_, sent)| *sent <= now) {
             let function = clients[at].function;
-            let demand = Demand::calls(&costs, LOG, function, costs.estimate(function));
+            let demand = demand(&costs, LOG, function);
             waiting.insert(queues.enqueue(demand).unwrap(), (at, sent));
         }
         for (ticket, demand) in queues.dispatch(now, &costs, LOG).0 {
@@ -123,23 +128,42 @@ fn sequential_client_keeps_half_of_its_throughput_beside_a_loop() {
 }
 
 #[test]
-fn cheap_arguments_lower_an_estimate_only_gradually() {
-    let function = FunctionId(Owner::ADMIN, 0);
-    let mut costs = Costs::default();
-    costs.record(function, Duration::from_millis(64), Some(&report(true)));
-    for _ in 0..1_000 {
-        costs.record(function, STEP, Some(&report(false)));
+fn throttled_principal_progresses_on_every_shard() {
+    let costs = Costs::default();
+    let mut queues = Queues::new(2);
+    let on =
+        |shard| demand(&costs, Executor::Log(ShardId::new(shard)), client(1, 0, 0, 0).function);
+    let mut now = Instant::now();
+    queues.start(now, &Demand::plain(Owner::new(2), Executor::Log(ShardId::new(9))));
+    (0..5).for_each(|shard| _ = queues.enqueue(on(shard)));
+    let mut served = [0; 5];
+    for shard in (0..5).cycle().take(20_000) {
+        for (_, started) in queues.dispatch(now, &costs, on(shard).executor).0 {
+            queues.finish(now, &started);
+            queues.enqueue(started);
+            served[usize::from(shard)] += 1;
+        }
+        now += 5 * STEP * u32::from(shard == 4);
     }
-    assert_eq!(costs.estimate(function), Duration::from_millis(2));
-    (0..300).for_each(|_| costs.age());
-    assert_eq!(costs.estimate(function), STEP);
+    assert!(served.iter().all(|calls| (18..24).contains(calls)), "{served:?}");
+}
+
+#[test]
+fn overrun_is_repaid_while_another_principal_is_active() {
+    let call = demand(&Costs::default(), LOG, client(1, 0, 0, 0).function);
+    let mut queues = Queues::new(2);
+    let now = Instant::now();
+    queues.start(now, &Demand::plain(Owner::new(2), LOG));
+    queues.start(now, &call);
+    (0..20).for_each(|_| queues.charge_overrun(now, &call));
+    queues.finish(now, &call);
+    assert_eq!([30, 50].map(|it| queues.try_start(now + it * LOG_WORK, &call)), [false, true]);
 }
 
 #[test]
 fn one_principal_cannot_fill_the_queue_and_idle_state_expires() {
     let mut queues = Queues::new(2);
-    let demand =
-        |owner| Demand::calls(&Costs::default(), LOG, client(owner, 0, 0, 0).function, STEP);
+    let demand = |owner| demand(&Costs::default(), LOG, client(owner, 0, 0, 0).function);
     let tickets: Vec<_> = std::iter::from_fn(|| queues.enqueue(demand(1))).collect();
     let other = queues.enqueue(demand(2)).unwrap();
     tickets.into_iter().for_each(|ticket| queues.remove(ticket, &demand(1)));
