@@ -154,7 +154,7 @@ async fn cluster_put_after_a_run_of_long_calls_makes_no_call_wait() {
 async fn cluster_only_an_administrator_raises_the_fuel_limit_of_an_alias() {
     let cluster = Cluster::with_shards(3, 2, Timing::default()).await;
     let admin = cluster.client().await;
-    let client = tenant(&cluster, &admin, "team", &["deploy:*", "call:*"]).await.client;
+    let client = tenant(&cluster, &admin, "team", &["deploy:*", "call:*", "query:*"]).await.client;
     let check = async |alias, fault: Option<GuestFault>| {
         for how in [How::Call, How::Query, How::CrossShardCall] {
             let error = ask(&client, how, alias, "count").await.err();

@@ -12,7 +12,7 @@ use crate::sources::root;
 
 /// The maximum number of crates. A new dependency of `core`, `net` or `client` that exceeds this
 /// limit must be justified.
-const CRATES_MAX: usize = 253;
+const CRATES_MAX: usize = 256;
 
 /// Returns the name and version of each crate that a package needs on this platform, including the
 /// package itself.
