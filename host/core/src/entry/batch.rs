@@ -200,7 +200,7 @@ mod tests {
     fn batch_format_is_pinned_and_a_single_entry_is_not_a_batch() {
         let first = encode(&entry(1));
         assert_eq!(batch(&[entry(1)]).finish(), first);
-        let expected = [&[0x80, 2], &first[..], &[0x81, 2, 0, 16]].concat();
+        let expected = [&[0x80, 2], &first[..], &[0x81, 2, 0, 0, 16]].concat();
         assert_eq!(batch(&[entry(1), entry(2)]).finish(), expected);
     }
 
