@@ -94,7 +94,7 @@ export class RowCodec {
     return this.names.map((name, at) => ({
       name: this.stored[at],
       type: this.columns[at]!.type,
-      default: toJson(this.#defaults[at]),
+      default: defaultOf(this.columns[at]!, this.#defaults[at]),
       renamed_from: renamed?.has(name) ? [snakeCase(renamed.get(name))] : undefined,
     }));
   }
@@ -165,6 +165,15 @@ export class RowCodec {
     }
     return this.#defaults[at];
   }
+}
+
+/** Returns a default as a schema states it. A timestamp is RFC 3339 text. */
+function defaultOf({ type }: Column, value: unknown): unknown {
+  if (typeof value !== 'bigint' || !JSON.stringify(type).includes('"timestamp"'))
+    return toJson(value);
+  const micros = ((value % 1000n) + 1000n) % 1000n;
+  const text = new Date(Number((value - micros) / 1000n)).toISOString();
+  return text.replace('Z', `${String(micros).padStart(3, '0')}Z`);
 }
 
 /** The message from the host that is being converted. Byte strings refer to it. */
