@@ -172,8 +172,6 @@ pub enum Bug {
     UnpausedSwitch,
     /// A job switches although some rows violate the new schema.
     UnvalidatedSwitch,
-    /// The scheduler does not reclaim the capacity of calls that have finished.
-    LeakedPermit,
     /// A cross-shard query reads at the time of the slowest shard.
     EarlySnapshot,
     /// A cross-shard query does not wait for prepared transactions.
@@ -215,7 +213,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 95] = [
+    pub const ALL: [Bug; 94] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -291,7 +289,6 @@ impl Bug {
         Bug::UndrainedSwitch,
         Bug::UnpausedSwitch,
         Bug::UnvalidatedSwitch,
-        Bug::LeakedPermit,
         Bug::EarlySnapshot,
         Bug::SnapshotIgnoresLocks,
         Bug::UnvalidatedSnapshot,

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::decode;
 use aspen_core::entry::Outcome;
 use aspen_core::function::Call;
@@ -228,9 +227,6 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        if is_injected(Bug::LeakedPermit) {
-            return;
-        }
         let mut inner = self.scheduler.inner.lock();
         if inner.queues.finish(Instant::now(), &self.demand) {
             self.scheduler.dispatch(inner, self.demand.executor);
