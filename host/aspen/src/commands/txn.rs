@@ -83,10 +83,15 @@ pub async fn run(client: &Client, options: &Txn) -> Result<(), Failure> {
             }
             print_done(rows, &transact, &committed, options.json)
         }
-        Err(error) => match error.revision() {
-            Some(revision) => refuse(rows, revision, error.conflicts(), options.json),
-            None => Err(error.into()),
-        },
+        Err(error) => {
+            let Some(revision) = error.revision() else { return Err(error.into()) };
+            for conflict in error.conflicts() {
+                if let Some(record) = &conflict.record {
+                    rows.prepare(client, &conflict.key, &record.value).await;
+                }
+            }
+            refuse(rows, revision, error.conflicts(), options.json)
+        }
     }
 }
 

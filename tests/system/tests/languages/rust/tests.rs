@@ -140,10 +140,10 @@ fn stack_has_64_kib_and_println_prints_nothing() {
 }
 
 #[test]
-fn unicode_regex_runs_out_of_fuel_and_ascii_regex_does_not() {
+fn unicode_regex_fits_the_default_fuel_and_ascii_regex_is_cheap() {
     let mut shard = Harness::new();
     let args = |flags| (format!(r"{flags}^\w+\.\w+@\w+\.\w+\.\w+$"), "a.b@c.co.uk".to_string());
-    assert_faults(shard.try_invoke(Probes::matches, args("")), "out of fuel");
+    assert!(shard.invoke(Probes::matches, args("")));
     assert!(shard.invoke(Probes::matches, args("(?-u)")));
     assert!(shard.fuel() < Some(10_000_000), "{:?}", shard.fuel());
 }
