@@ -253,7 +253,7 @@ fn documents_on_data() -> Vec<Phrase> {
         ("over up to {} shards of one cluster", vec![n(TXN_SHARDS_MAX)]),
         ("| keys per lease | {} |", vec![n(LEASE_KEYS_MAX)]),
         ("| leases and TTLs per shard | {} |", vec![n(LEASES_MAX)]),
-        ("in-flight requests per client, per shard | {} |", vec![n(SESSION_WINDOW)]),
+        ("in-flight requests per client, per shard | {}, and", vec![n(SESSION_WINDOW)]),
         ("an hour, and up to {} of them on each shard", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),
         ("limited to {} per shard by default", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),
         ("new cluster has {} shards", vec![n(SHARDS_DEFAULT)]),

@@ -20,7 +20,6 @@ use aspen_core::ids::ShardId;
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::placement::{ShardRouter, is_table_key};
 use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Relay, Ticket, Transport};
-use tokio::sync::RwLock;
 use tokio::time::timeout;
 
 use self::routes::Routes;
@@ -29,7 +28,7 @@ use crate::feeds::Feeds;
 use crate::forwarding::Forwarding;
 use crate::link::Link;
 use crate::options::Options;
-use crate::session::Session;
+use crate::session::Sessions;
 
 /// Maximum timeout. Longer timeouts are clamped to this value so that deadlines do not overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -61,8 +60,7 @@ struct Inner {
     router: ShardRouter,
     cluster: u128,
     routes: Routes,
-    /// One lock per shard, so that opening a session does not block other shards.
-    sessions: BTreeMap<ShardId, RwLock<Option<Arc<Session>>>>,
+    sessions: BTreeMap<ShardId, Sessions>,
     /// The socket that this client owns. It is closed when the client is closed.
     socket: Option<Arc<IrohTransport>>,
 }
@@ -168,7 +166,7 @@ impl Client {
         let router = info.placement.router().ok_or_else(Error::protocol)?;
         link.set_layout(router.layout());
         let shards = router.all().chain([ShardId::SYSTEM]);
-        let sessions = shards.map(|shard| (shard, RwLock::new(None))).collect();
+        let sessions = shards.map(|shard| (shard, Sessions::default())).collect();
         Ok(Client {
             is_forced: false,
             idempotency: None,

@@ -4,13 +4,31 @@
 //! Guarantees that in-flight sequence numbers fit in the state machine's deduplication window, so
 //! no outcome is lost while it is needed. A canceled request releases its number.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use aspen_core::ids::{RequestId, SessionId};
+use aspen_core::entry::Command;
+use aspen_core::ids::{ComponentRef, RequestId, SessionId};
 use aspen_core::limits::SESSION_WINDOW;
 use aspen_core::sync::Mutex;
-use tokio::sync::Notify;
+use aspen_protocol::Request;
+use tokio::sync::{Notify, RwLock};
+
+/// A client's sessions on one shard.
+///
+/// A window cannot advance past its oldest request, so queued calls of a slow function would block
+/// every other write. While the shared window is full, each function therefore uses its own.
+#[derive(Default)]
+pub struct Sessions {
+    pub shared: LazySession,
+    overflow: Mutex<BTreeMap<Function, Arc<LazySession>>>,
+}
+
+/// A session that is opened on first use, under the write lock.
+pub type LazySession = RwLock<Option<Arc<Session>>>;
+
+/// A component and an export, or `None` for the writes that call no function.
+type Function = Option<(ComponentRef, String)>;
 
 /// One session on one shard.
 pub struct Session {
@@ -31,6 +49,27 @@ struct State {
 pub struct RequestSlot {
     pub session: Arc<Session>,
     sequence: u64,
+}
+
+impl Sessions {
+    /// Returns the session for a request that finds the shared window full.
+    pub fn overflow(&self, request: &Request) -> Arc<LazySession> {
+        let call = match request {
+            Request::Idempotent { command, .. } if let Command::Call(call) = &**command => {
+                Some(call)
+            }
+            request => request.call(),
+        };
+        let function = call.map(|call| (call.component.clone(), call.function.to_string()));
+        self.overflow.lock().entry(function).or_default().clone()
+    }
+
+    /// Discards a session that the shard no longer knows.
+    pub async fn discard(&self, request: &Request, expired: &Arc<Session>) {
+        for session in [&self.shared, &self.overflow(request)] {
+            session.write().await.take_if(|current| Arc::ptr_eq(current, expired));
+        }
+    }
 }
 
 impl Session {

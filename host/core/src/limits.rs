@@ -186,7 +186,7 @@ pub const JOB_MESSAGE_BYTES_MAX: usize = 8 << 10;
 pub const JOB_FAILURE_REPORTED_MS: u64 = 86_400_000;
 
 /// Maximum number of outcomes that a session retains for deduplication. This is also the number of
-/// requests that one client may have in flight on one shard.
+/// requests that one session may have in flight.
 pub const SESSION_WINDOW: usize = 1024;
 
 /// Maximum total size of the outcomes that a session retains. The largest outcomes are discarded

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::client::Client;
 use crate::error::Error;
 use crate::link::{Delivery, reply_to};
-use crate::session::Session;
+use crate::session::{LazySession, RequestSlot, Session, Sessions};
 
 /// How long a node may take to respond to an upload. The leader compiles for up to 60 s, then waits
 /// that long plus 3 s for the other replicas. Retrying any sooner would restart the compilation.
@@ -113,12 +113,13 @@ impl Client {
         min_timeout: Duration,
         request: &mut Request,
     ) -> Result<(Outcome, RequestId), Error> {
+        let unknown = || ErrorReply::NotFound { what: format!("shard {shard}") };
+        let sessions = self.inner.sessions.get(&shard).ok_or_else(unknown)?;
         loop {
-            let try_slot =
-                || self.inner.sessions.get(&shard)?.try_read().ok()?.as_ref()?.try_slot();
+            let try_slot = || sessions.shared.try_read().ok()?.as_ref()?.try_slot();
             let slot = match try_slot() {
                 Some(slot) => slot,
-                None => Box::pin(Box::pin(self.session(shard)).await?.slot()).await,
+                None => Box::pin(self.slot(shard, sessions, request)).await?,
             };
             let id = slot.request();
             request.set_id(id);
@@ -128,7 +129,7 @@ impl Client {
             let reply = reply_to::<request::Write>(response).and_then(|bytes| outcome(&bytes));
             match reply.map_err(Error::in_write)? {
                 Outcome::Refused(Refusal::SessionUnknown) => {
-                    Box::pin(self.drop_session(shard, &slot.session)).await;
+                    Box::pin(sessions.discard(request, &slot.session)).await;
                     if repeated {
                         return Err(Error::unknown("session expired during the request"));
                     }
@@ -146,10 +147,19 @@ impl Client {
         }
     }
 
-    async fn session(&self, shard: ShardId) -> Result<Arc<Session>, Error> {
-        let refused = || ErrorReply::NotFound { what: format!("shard {shard}") };
-        let slot = self.inner.sessions.get(&shard);
-        let slot = slot.ok_or_else(|| Error::from(refused()))?;
+    async fn slot(
+        &self,
+        shard: ShardId,
+        sessions: &Sessions,
+        request: &Request,
+    ) -> Result<RequestSlot, Error> {
+        if let Some(slot) = self.session(shard, &sessions.shared).await?.try_slot() {
+            return Ok(slot);
+        }
+        Ok(self.session(shard, &sessions.overflow(request)).await?.slot().await)
+    }
+
+    async fn session(&self, shard: ShardId, slot: &LazySession) -> Result<Arc<Session>, Error> {
         // Without a timeout, the requests to a dead shard would time out one after the other.
         let waited = self.link().timeout();
         let late = |_| Error::timed_out(waited, &format!("could not open a session on {shard}"));
@@ -176,12 +186,6 @@ impl Client {
             return Err(Error::protocol());
         };
         Ok(slot.insert(Session::new(session)).clone())
-    }
-
-    async fn drop_session(&self, shard: ShardId, expired: &Arc<Session>) {
-        if let Some(slot) = self.inner.sessions.get(&shard) {
-            slot.write().await.take_if(|current| Arc::ptr_eq(current, expired));
-        }
     }
 }
 
