@@ -177,9 +177,16 @@ pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 
 /// Limit on the data written between flushes, as a multiple of [`MEMTABLE_BYTES_MAX`], unless the
 /// memtable is enlarged beyond that. It includes overwritten records and spilled change sets, which
-/// use no memory. Reapplying 128 MiB after a crash takes a few seconds for puts, and longer for
-/// function calls.
+/// use no memory. Reapplying 128 MiB after a crash takes a few seconds for puts.
 pub const UNFLUSHED_MEMTABLES_MAX: usize = 4;
+
+/// The function time after which a shard is flushed however little it has written, because recovery
+/// runs all unflushed calls again.
+pub const UNFLUSHED_CALL_TIME: Duration = Duration::from_secs(1);
+
+/// The further function time that each unflushed MiB allows. This is several times as long as
+/// flushing it takes, so these flushes cost little throughput.
+pub const UNFLUSHED_CALL_TIME_PER_MIB: Duration = Duration::from_millis(500);
 
 /// Smallest budget for enlarged memtables. A shard's memtable may grow to the size of its state,
 /// because a flush of random writes rewrites most pages however few records it holds. The shards of

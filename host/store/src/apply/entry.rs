@@ -43,7 +43,9 @@ pub fn apply_entry(
                 let started = is_call.then(Instant::now);
                 let applied = aspen_core::apply::apply(state, functions, shard, entry)?;
                 state.count_outcome(applied.outcome.len());
-                each(state, entry, applied, started.map_or(Duration::ZERO, |it| it.elapsed()));
+                let took = started.map_or(Duration::ZERO, |it| it.elapsed());
+                state.count_call_time(took);
+                each(state, entry, applied, took);
                 prefetched = prefetched.saturating_sub(1);
                 if prefetched == 0 {
                     let keys = entries.next_put_keys();

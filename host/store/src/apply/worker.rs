@@ -4,9 +4,9 @@
 //! behind. After the first fault, nothing more is applied or written: the fault is recorded, the
 //! replica stops, and a restart resumes from the last flush.
 //!
-//! A flush is triggered by full memtables, the total amount written, a snapshot, a vacuum or
-//! shutdown. Flush timing does not affect the result of applying an entry. Entries are applied in
-//! `batch.rs`.
+//! A flush is triggered by full memtables, the total amount written, the time spent in functions, a
+//! snapshot, a vacuum or shutdown. Flush timing does not affect the result of applying an entry.
+//! Entries are applied in `batch.rs`.
 
 use std::io;
 use std::pin::pin;
@@ -186,10 +186,12 @@ impl ApplyWorker {
         result
     }
 
-    /// Starts a flush if the memtables are full or a request is waiting for a flush, unless the
+    /// Starts a flush if one is due or a request is waiting for one, unless the
     /// flusher is busy. Otherwise starts a vacuum or a spill if one is due.
     fn flush_if_due(&mut self) {
-        let is_due = self.is_full() || !self.next_flush_waiters.is_empty();
+        let is_due = self.is_full()
+            || self.state.is_slow_to_reapply()
+            || !self.next_flush_waiters.is_empty();
         if self.flusher.is_running() {
             return;
         }

@@ -11,6 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use aspen_core::change::{Change, ChangeSet};
 use aspen_core::digest::Digest;
@@ -28,7 +29,8 @@ use super::prefetch::Prefetcher;
 use crate::error::StoreError;
 use crate::limits::{
     ABSENT_KEYS_MAX, ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_BYTES_MAX, PREFETCH_KEYS_MIN,
-    RECORD_OVERHEAD_BYTES, STATE_PAGE_CACHE_KIB, UNFLUSHED_MEMTABLES_MAX,
+    RECORD_OVERHEAD_BYTES, STATE_PAGE_CACHE_KIB, UNFLUSHED_CALL_TIME, UNFLUSHED_CALL_TIME_PER_MIB,
+    UNFLUSHED_MEMTABLES_MAX,
 };
 use crate::memtable::{
     ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, memtable_budget, write_bytes,
@@ -67,6 +69,8 @@ pub struct BufferedState {
     membership: StoredMembership,
     resident: Resident,
     bytes: UnflushedBytes,
+    /// The time that functions have run since the last flush began.
+    call_time: Duration,
     /// The factor by which unflushed data may exceed the memtable limit.
     scale: usize,
 }
@@ -105,6 +109,7 @@ impl BufferedState {
             membership: file.membership.clone(),
             resident: std::mem::take(&mut file.resident),
             bytes: UnflushedBytes::default(),
+            call_time: Duration::ZERO,
             scale: 1,
         };
         state.scale_to(file.bytes().pages, file.progress.header.router.shards());
@@ -144,6 +149,17 @@ impl BufferedState {
         let UnflushedBytes { writes, replaced, changes, .. } = self.bytes;
         let total = writes.max(changes) / UNFLUSHED_MEMTABLES_MAX.max(self.scale);
         ((writes - replaced).max(self.unspilled_bytes()) / self.scale).max(total)
+    }
+
+    /// Records the duration of a call, which recovery would have to run again.
+    pub fn count_call_time(&mut self, took: Duration) {
+        self.call_time += took;
+    }
+
+    /// Returns true if running the unflushed calls again would take far longer than a flush.
+    pub fn is_slow_to_reapply(&self) -> bool {
+        let mib = ((self.bytes.writes - self.bytes.replaced) >> 20) as u32;
+        self.call_time >= UNFLUSHED_CALL_TIME + UNFLUSHED_CALL_TIME_PER_MIB * mib
     }
 
     /// Returns the size of the change sets that have not been handed to a spill or flush.
@@ -221,6 +237,7 @@ impl BufferedState {
     pub fn flush(&mut self) -> Flush {
         assert!(self.batch.is_empty(), "cannot flush in the middle of a batch");
         let UnflushedBytes { writes, replaced, .. } = std::mem::take(&mut self.bytes);
+        self.call_time = Duration::ZERO;
         let (memtables, changes) = self.live.lock().begin_flush();
         Flush {
             memtables,
