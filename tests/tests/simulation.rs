@@ -344,9 +344,11 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::MixedBatch | Bug::LostPrefetch => "--workload batches",
         Bug::SharedPermission | Bug::IgnoreLayout | Bug::ReadAnyShard => HOSTILE,
         Bug::StaleCache => "--workload leases",
-        Bug::RunAgain | Bug::StaleTimer | Bug::DropFailedTimer | Bug::LocalTimers => {
-            "--workload timers"
-        }
+        Bug::RunAgain
+        | Bug::FailPreempted
+        | Bug::StaleTimer
+        | Bug::DropFailedTimer
+        | Bug::LocalTimers => "--workload timers",
         Bug::OldComponent => "--workload versions",
         Bug::ShortScan => "--workload numbers",
         // Requires leases with the same ID on two shards.

@@ -4,7 +4,7 @@
 pub mod forms {
     use std::collections::BTreeMap;
 
-    use aspen_guest::{Column, Decimal, Table, Timestamp, Uuid, store, timer};
+    use aspen_guest::{Column, Decimal, Table, Timestamp, Uuid, context, store, timer};
 
     #[derive(Column, serde::Serialize)]
     pub enum Status {
@@ -65,6 +65,16 @@ pub mod forms {
         (0..rounds).for_each(|round| _ = std::hint::black_box(round));
         assert_eq!(store::get_u64(&name).unwrap_or(0), at);
         store::put_u64(&name, at + 1);
+    }
+
+    /// Works, and returns true, in one of 50 calls.
+    #[export(tag = name)]
+    pub fn draw(name: String) -> bool {
+        let is_drawn = context::seed().is_multiple_of(50);
+        if is_drawn {
+            (0..3_000_000).for_each(|_| _ = std::hint::black_box(&name));
+        }
+        is_drawn
     }
 
     /// Reads every field of every row.

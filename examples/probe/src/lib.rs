@@ -64,6 +64,7 @@ impl Guest for Probe {
     }
 
     fn arm(names: Vec<String>, id: u32, delay_ms: u64, jams: bool) {
+        work_sometimes(id);
         let due = context::time_ms() + delay_ms;
         for name in names {
             timer::set(&name, due, timer::call("ring", (&name, id, jams)));
@@ -77,6 +78,7 @@ impl Guest for Probe {
     }
 
     fn ring(name: String, id: u32, jams: bool) {
+        work_sometimes(id);
         append(&name, &format!("ring {id} {}", context::time_ms()));
         assert!(!jams || store::exists(format!("{name}/oil")), "jammed");
     }
@@ -161,6 +163,13 @@ fn draw() -> [u8; 16] {
     let mut bytes = [0; 16];
     random::fill(&mut bytes);
     bytes
+}
+
+/// For one ID in 16, uses far more fuel than the scheduler expects.
+fn work_sometimes(id: u32) {
+    if id % 16 == 15 {
+        (0..100_000).for_each(|round| _ = std::hint::black_box(round));
+    }
 }
 
 aspen_guest::export!(Probe);

@@ -39,6 +39,8 @@ pub enum Bug {
     OpenGate,
     /// A one-time timer is not removed after it runs.
     RunAgain,
+    /// A preempted timer is recorded as having failed.
+    FailPreempted,
     /// A timer fires although it was replaced after the leader read it.
     StaleTimer,
     /// A one-time timer is deleted when its call fails.
@@ -213,7 +215,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 94] = [
+    pub const ALL: [Bug; 95] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -227,6 +229,7 @@ impl Bug {
         Bug::DeleteReplicaEarly,
         Bug::OpenGate,
         Bug::RunAgain,
+        Bug::FailPreempted,
         Bug::StaleTimer,
         Bug::DropFailedTimer,
         Bug::LocalTimers,

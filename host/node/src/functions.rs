@@ -13,6 +13,7 @@ mod read_ahead;
 mod replay_call;
 mod runner;
 mod scheduler;
+mod seeds;
 mod timers;
 
 pub use compile_ahead::{check_staged, compile, compile_everywhere};
@@ -25,4 +26,5 @@ pub use query::{query, query_historical, query_tracked, respond};
 pub use replay_call::replay_call;
 pub use runner::FunctionRunner;
 pub use scheduler::{Estimate, Executor, Permit, Scheduler, is_preempted};
+pub use seeds::Seeds;
 pub use timers::{fire_timers, timers};

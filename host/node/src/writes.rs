@@ -13,11 +13,11 @@ use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Owner, RequestId, ShardId};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, ENTRY_BYTES_MAX};
 use aspen_core::refusal::Refusal;
-use aspen_protocol::{ErrorReply, Request};
+use aspen_protocol::{ErrorReply, Request, cost};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::access::{Sender, check_signature};
+use crate::access::{Sender, budgets, check_signature};
 use crate::cross_shard::{locked_by, wait_for};
 use crate::functions::{
     Estimate, Executor, FunctionRunner, Permit, Scheduler, check_staged, compile_everywhere,
@@ -71,8 +71,12 @@ pub async fn write(
         };
         if rejection.is_none() {
             let stamp = *stamp.get_or_insert_with(|| replica.now());
-            // Only functions use the seed, and 0 has the shortest encoding.
-            let seed = if matches!(command, Command::Transact(_)) { 0 } else { rand::random() };
+            let seed = match (&command, request) {
+                (Command::Call(call), Some(id)) => runner.seeds.of_call(shard, id, call),
+                // Only functions use the seed, and 0 has the shortest encoding.
+                (Command::Transact(_), _) => 0,
+                _ => rand::random(),
+            };
             let tenant = from.tenant(&command);
             let claim = from.claim.as_deref().cloned().map(Box::new);
             let layout = from.layout;
@@ -107,6 +111,7 @@ pub async fn write(
             replica.propose_batched(&batch, permit.take().map(|it| Box::new(it) as _)).await;
         add_elapsed(&mut waits.log, &mut since);
         outcomes = proposed?;
+        charge_preempted(runner, from, &entries, &outcomes);
         let lone = outcomes.first().filter(|_| may_wait);
         if lone.is_some_and(|outcome| is_preempted(outcome)) {
             calls.iter_mut().for_each(|call| *call = call.raised());
@@ -129,6 +134,25 @@ pub async fn write(
         outcome => outcome.ok_or(ErrorReply::OutcomeUnknown),
     };
     Ok(rejections.into_iter().map(|rejection| rejection.unwrap_or_else(&mut next)).collect())
+}
+
+/// Charges budgets for the fuel of preempted calls, which no response reports.
+fn charge_preempted(
+    runner: &FunctionRunner,
+    from: &Sender<'_>,
+    entries: &[Entry],
+    outcomes: &[Bytes],
+) {
+    let Some(client) = from.client else { return };
+    for (entry, outcome) in entries.iter().zip(outcomes) {
+        if let Some(call) = call_of(entry)
+            && is_preempted(outcome)
+        {
+            let units = cost::of_fuel(entry.quantum);
+            client.account.meter.charge(units);
+            budgets::of_call(&runner.access, call).iter().for_each(|meter| meter.charge(units));
+        }
+    }
 }
 
 /// Returns a refusal or an error if the write must not be proposed.

@@ -85,7 +85,12 @@ pub fn of_outcome(outcome: &Outcome) -> u64 {
         Outcome::Committed { results, .. } => results.iter().map(revoked).sum(),
         _ => 0,
     };
-    outcome.fuel().map_or(0, Fuel::get) / UNIT_FUEL + items / UNIT_ITEMS
+    of_fuel(outcome.fuel()) + items / UNIT_ITEMS
+}
+
+/// Returns the cost of the fuel that a function used, if one ran.
+pub fn of_fuel(fuel: Option<Fuel>) -> u64 {
+    fuel.map_or(0, Fuel::get) / UNIT_FUEL
 }
 
 fn revoked(result: &OperationResult) -> u64 {

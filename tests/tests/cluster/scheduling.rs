@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use aspen_client::{Client, Error, ErrorKind, GuestFault, ReadAt, Val};
+use aspen_core::limits::SESSION_WINDOW;
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use crate::tenants::tenant;
+use crate::tenants::{tenant, until};
 
 /// The number of infinite loops kept in flight.
 const LOOPS: u64 = 12;
@@ -226,5 +227,58 @@ async fn cluster_preempted_timers_fire_once_and_in_order() {
     };
     assert_eq!((work.calls(), work.returned), (300, 300));
     cluster.equal_digests().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_preemption_does_not_make_an_expensive_random_branch_rarer() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    client.functions().upload("forms", aspen_tests::guests::component("forms")).await.unwrap();
+    let args = ["k".into()];
+    let mut drawn = 0;
+    for _ in 0..2500 {
+        let calls = (0..8).map(|_| client.call("forms", "draw", "k", &args));
+        let results = futures::future::try_join_all(calls).await.unwrap();
+        drawn += results.iter().filter(|it| it.value == Some(Val::Bool(true))).count();
+    }
+    // The mean is 400, and the standard deviation 20.
+    assert!((280..530).contains(&drawn), "{drawn}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_backlog_of_calls_does_not_block_the_writes_of_the_same_client() {
+    const CALLS: u64 = 2 * SESSION_WINDOW as u64;
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    client.functions().upload("endless", component("spin", "(loop (br 0))")).await.unwrap();
+    client.functions().upload("polite", component("nod", "")).await.unwrap();
+    let loops = Arc::<Loops>::default();
+    let mut spinning = JoinSet::new();
+    for _ in 0..CALLS {
+        spinning.spawn(spin(client.clone(), How::Call, loops.clone()));
+    }
+    loops.more(2).await;
+    client.put("other", "1").await.unwrap();
+    ask(&client, How::Call, "polite", "nod").await.unwrap();
+    assert!(loops.ended() < CALLS / 8, "they waited for {} loops", loops.ended());
+    spinning.shutdown().await;
+    client.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_long_calls_without_writes_are_flushed_so_that_recovery_skips_them() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    client.functions().upload("work", component("spin", "(loop (br 0))")).await.unwrap();
+    let flushes = async || client.admin().metrics().await.remove(0).1.unwrap().activity.flushes;
+    let before = flushes().await;
+    until("the shard is flushed", async || {
+        ask(&client, How::Call, "work", "spin").await.unwrap_err();
+        flushes().await != before
+    })
+    .await;
     cluster.stop().await;
 }

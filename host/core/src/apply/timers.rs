@@ -152,7 +152,8 @@ pub fn fire<S: State>(
         }
     }
     let ended = match (&effect, effect.refusal()) {
-        (_, Some(Refusal::Locked { .. } | Refusal::Preempted)) => return Ok(effect),
+        (_, Some(Refusal::Locked { .. })) => return Ok(effect),
+        (_, Some(Refusal::Preempted)) if !is_injected(Bug::FailPreempted) => return Ok(effect),
         (_, Some(refusal)) => Err(refusal.clone()),
         (Effect::Reply { called: Some(called), .. }, None) => Ok(called.ended.clone()),
         _ => return Ok(effect),

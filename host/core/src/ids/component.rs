@@ -68,7 +68,7 @@ impl fmt::Debug for ComponentHash {
 }
 
 /// A reference to the component to call.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ComponentRef {
     /// The component that the alias points to when the entry is applied.
     Name(Name),

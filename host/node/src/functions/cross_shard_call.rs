@@ -71,9 +71,11 @@ async fn try_call(
     if home_of != shard && requester.claim.is_none() {
         return Err(Refusal::WrongShard { shard: home_of }.into());
     }
+    let seed = runner.seeds.of_call(shard, requester.request, call);
     let until = Instant::now() + CROSS_SHARD_WAIT;
     loop {
-        let ran = run(runner, &*local_leader(node, shard)?, requester.caller, call, None).await?;
+        let ran =
+            run(runner, &*local_leader(node, shard)?, requester.caller, call, seed, None).await?;
         let (response, transact) = commitment(call, ran)?;
         let split = Split::new(&router, &transact)?.with(shard);
         let outcome =

@@ -46,7 +46,8 @@ pub async fn query_cross_shard(
         }
     };
     loop {
-        let reply = match run(runner, &replica, caller, call, Some(&snapshot)).await {
+        let reply = match run(runner, &replica, caller, call, rand::random(), Some(&snapshot)).await
+        {
             Ok(ran) => {
                 let dependencies = Dependencies::of_snapshot(node.router(), &snapshot, &ran);
                 (reply(node.router(), ran), dependencies)

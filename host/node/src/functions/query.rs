@@ -96,8 +96,10 @@ async fn run_query(
 ) -> Result<QueryReply, ErrorReply> {
     let node = &runner.node;
     let replica = local_replica(node, shard)?;
+    let arrived = Instant::now();
     replica.ready(consistency).await?;
-    let run = QueryRun { functions, ..QueryRun::new(node, from, shard, replica.now(), call) };
+    let run =
+        QueryRun { functions, arrived, ..QueryRun::new(node, from, shard, replica.now(), call) };
     let until = Instant::now() + LOCKED_WAIT;
     loop {
         let queried = match run.without_locks(runner, &replica).await? {
@@ -118,6 +120,7 @@ struct QueryRun {
     functions: Arc<dyn Functions>,
     context: Context,
     call: Call,
+    arrived: Instant,
 }
 
 impl QueryRun {
@@ -136,7 +139,7 @@ impl QueryRun {
             profile,
             quantum: None,
         };
-        QueryRun { functions: node.functions().clone(), context, call }
+        QueryRun { functions: node.functions().clone(), context, call, arrived: Instant::now() }
     }
 
     /// Runs the function on the latest state. Returns `None` if the shard holds cross-shard locks.
@@ -210,7 +213,7 @@ impl QueryRun {
             work,
         )
         .await?;
-        measured.record_query(replica, &self.call.function);
+        measured.record_query(replica, &self.call.function, self.arrived.elapsed());
         ran.map_err(failed)
     }
 

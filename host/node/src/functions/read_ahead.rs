@@ -22,6 +22,7 @@ use aspen_protocol::request::Get;
 use aspen_protocol::{Consistency, ErrorReply, Response, ScanRequest, TypedRequest, Validated};
 use bytes::Bytes;
 use futures::future::try_join_all;
+use tokio::time::Instant;
 
 use crate::functions::runner::{FunctionRunner, Reporter, run_in_background};
 use crate::limits::PREPARE_WAIT;
@@ -74,13 +75,14 @@ pub async fn run(
     replica: &Replica,
     caller: Caller,
     call: &Call,
+    seed: u64,
     snapshot: Option<&Snapshot>,
 ) -> Result<CompleteRun, CallFailure> {
     let node = &runner.node;
+    let arrived = Instant::now();
     let (resolved, code, header) = resolved(replica, call).await?;
     let component = resolved.component;
     let mut known = ReadAhead::new(component, code);
-    let seed = rand::random();
     let time = match snapshot {
         Some(snapshot) if snapshot.is_historical => snapshot.time,
         Some(snapshot) => snapshot.time.max(replica.now()),
@@ -125,7 +127,7 @@ pub async fn run(
                 let result = result.map_err(failed)?;
                 let reads = known.reads();
                 if snapshot.is_some() {
-                    measured.record_query(replica, &call.function);
+                    measured.record_query(replica, &call.function, arrived.elapsed());
                 }
                 let took = measured.took;
                 return Ok(CompleteRun { component, result, took, reads, trace });

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::access::AccessControl;
 use crate::functions::scheduler::{Executor, Scheduler};
+use crate::functions::seeds::Seeds;
 use crate::replica::Replica;
 use crate::replication::LocalNode;
 
@@ -28,13 +29,13 @@ pub struct FunctionRunner {
     pub node: Arc<LocalNode>,
     pub access: Arc<AccessControl>,
     pub scheduler: Arc<Scheduler>,
+    pub seeds: Seeds,
 }
 
 /// The measurements of one run on a background thread.
 pub struct Measured {
     /// `None` if the function did not run to its end.
     report: Option<CallReport>,
-    queued: Duration,
     pub took: Duration,
 }
 
@@ -55,7 +56,6 @@ pub async fn run_in_background<T: Send + 'static>(
     work: impl FnOnce(&dyn Functions) -> T + Send + 'static,
 ) -> Result<(T, Measured), ErrorReply> {
     let failed = |reason: String| ErrorReply::Failed { reason };
-    let arrived = Instant::now();
     let scheduler = runner.scheduler.clone();
     let owner = runner.access.grants.owner(PeerId::from_bytes(*caller.as_bytes()));
     let estimate = scheduler.estimate(owner, call);
@@ -71,7 +71,7 @@ pub async fn run_in_background<T: Send + 'static>(
         scheduler.record_run(owner, Executor::Background, run);
         drop(permit);
         // The receiver may have been dropped.
-        drop(sender.send((result, Measured { report, queued: started - arrived, took })));
+        drop(sender.send((result, Measured { report, took })));
     };
     let worker = Pool::Background.spawn(job);
     let worker = worker.map_err(|error| failed(format!("cannot start a thread: {error}")))?;
@@ -81,10 +81,10 @@ pub async fn run_in_background<T: Send + 'static>(
 }
 
 impl Measured {
-    /// Adds the run to a replica's metrics as a query.
-    pub fn record_query(&self, replica: &Replica, function: &str) {
+    /// Adds the run to a replica's metrics as a query. The rest of its `latency` is queue time.
+    pub fn record_query(&self, replica: &Replica, function: &str, latency: Duration) {
         let Some(report) = &self.report else { return };
-        let queued = self.queued.as_micros() as u64;
+        let queued = latency.saturating_sub(self.took).as_micros() as u64;
         let took = self.took.as_micros() as u64;
         replica.reader.record_calls(|log| log.record_query(function, report, queued, took));
     }

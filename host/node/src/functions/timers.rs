@@ -20,11 +20,12 @@ use aspen_core::view::{HostError, View};
 use aspen_net::PeerId;
 use aspen_protocol::authorize::authorize_timer;
 use aspen_protocol::{ErrorReply, cost, request};
+use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, timeout};
 
 use crate::access::{self, KnownClient, Meter, budgets};
-use crate::cross_shard::wait_for;
+use crate::cross_shard::{locked_by, wait_for};
 use crate::functions::runner::FunctionRunner;
 use crate::functions::scheduler::{Estimate, Executor, is_preempted};
 use crate::limits::{
@@ -47,17 +48,19 @@ struct Progress {
 
 /// How an owner's last batch ended.
 #[derive(Clone, Copy, Default)]
-struct Pace {
-    fired: usize,
-    /// The estimate for the next timer, if it was preempted.
-    retry: Option<Estimate>,
+struct BatchEnd {
+    /// The number of timers that fired or were locked.
+    passed: usize,
+    /// True if a timer was locked. The next batch is then unordered, because each locked timer
+    /// would stop the rest of it.
+    met_lock: bool,
 }
 
 /// A timer in a batch.
 struct Run {
     queued: QueuedTimer,
     call: Call,
-    owner: Owner,
+    entry: Entry,
     estimate: Option<Estimate>,
     payers: Payers,
 }
@@ -159,6 +162,10 @@ impl Payers {
         let own = self.author.iter().map(|author| &author.account.meter);
         own.chain(self.prefixes.iter().map(Arc::as_ref))
     }
+
+    fn charge(&self, units: u64) {
+        self.meters().for_each(|meter| meter.charge(units));
+    }
 }
 
 /// Keeps a batch of each owner's timers in flight, as long as any timer fires.
@@ -169,31 +176,31 @@ async fn drain(
 ) -> Option<()> {
     let mut running = FuturesUnordered::new();
     // `None` while the owner has a batch in flight.
-    let mut paces: BTreeMap<Owner, Option<Pace>> = BTreeMap::new();
+    let mut ends: BTreeMap<Owner, Option<BatchEnd>> = BTreeMap::new();
     loop {
         let runner =
             runner.upgrade().filter(|it| it.node.leads(replica.id) && replica.has_quorum())?;
         let now = replica.now();
         let owners = replica.reader.read(|view, header| progress.due_owners(view, &header, now));
         for owner in owners.ok()? {
-            let Some(pace) = paces.insert(owner, None).unwrap_or(Some(Pace::default())) else {
+            let Some(last) = ends.insert(owner, None).unwrap_or(Some(BatchEnd::default())) else {
                 continue;
             };
             let mut queue = progress.queues.get(&owner)?.clone();
             let runner = runner.clone();
             let rewind = progress.rewind;
             running.push(async move {
-                let pace = fire(&runner, replica, &mut queue, pace).await?;
-                Some((owner, pace, queue, rewind))
+                let last = fire(&runner, replica, &mut queue, last).await?;
+                Some((owner, last, queue, rewind))
             });
         }
         while let Ok(done) = timeout(EXPIRY_CHECK_INTERVAL, running.next()).await {
-            let (owner, pace, queue, rewind) = done??;
+            let (owner, last, queue, rewind) = done??;
             if rewind == progress.rewind {
                 progress.queues.insert(owner, queue);
             }
-            paces.insert(owner, Some(pace));
-            if pace.fired > 0 || pace.retry.is_some() {
+            ends.insert(owner, Some(last));
+            if last.passed > 0 {
                 break;
             }
         }
@@ -205,10 +212,10 @@ async fn fire(
     runner: &FunctionRunner,
     replica: &Replica,
     queue: &mut TimerQueue,
-    mut pace: Pace,
-) -> Option<Pace> {
+    last: BatchEnd,
+) -> Option<BatchEnd> {
     // Batches start small, so that the scheduler learns what a function costs.
-    let size = (2 * pace.fired).clamp(1, TIMER_BATCH_MAX);
+    let size = (2 * last.passed).clamp(1, TIMER_BATCH_MAX);
     let due = replica.reader.read(|view, _| {
         let due = queue.peek(view, Some(replica.now()), size)?.into_iter();
         due.map(|queued| Ok((queued.load(view)?, queued))).collect::<Result<Vec<_>, _>>()
@@ -225,7 +232,7 @@ async fn fire(
         let mut payers = Payers::default();
         let mut owner = Owner::ADMIN;
         let mut estimate = None;
-        run.after = previous.replace((run.key.clone(), run.revision));
+        run.after = previous.replace((run.key.clone(), run.revision)).filter(|_| !last.met_lock);
         run.scope = None;
         if let Some(author) = author_of(runner, &timer) {
             let call = &mut timer.call;
@@ -237,8 +244,7 @@ async fn fire(
                 break;
             }
             // Only the first timer of a batch waits.
-            let first = pace.retry.take().unwrap_or_else(|| runner.scheduler.estimate(owner, call));
-            let calls = slice::from_mut(estimate.insert(first));
+            let calls = slice::from_mut(estimate.insert(runner.scheduler.estimate(owner, call)));
             let permit = if runs.is_empty() {
                 runner.scheduler.admit(owner, executor, calls).await.ok()
             } else {
@@ -247,39 +253,68 @@ async fn fire(
             let Some(permit) = permit else { break };
             permit.revise(calls);
             permits.push(permit);
-            payers.meters().for_each(|meter| meter.charge(1));
+            payers.charge(1);
             run.scope = Some(timer.call.scope.clone());
         }
         let tenant = (!owner.is_admin()).then(|| owner.into());
+        let seed = runner.seeds.of_timer(&run);
         let command = Command::FireTimer(run);
         let quantum = estimate.and_then(|it| it.quantum());
         let layout = replica.reader.router().layout();
-        entries.push(&Entry { stamp, tenant, quantum, ..replica.entry(layout, command) });
-        runs.push(Run { queued, call: timer.call, owner, estimate, payers });
+        let entry = Entry { stamp, seed, tenant, quantum, ..replica.entry(layout, command) };
+        entries.push(&entry);
+        runs.push(Run { queued, call: timer.call, entry, estimate, payers });
         if entries.bytes() > TIMER_BATCH_BYTES {
             break;
         }
     }
-    let mut pace = Pace::default();
+    let mut next = BatchEnd::default();
     if runs.is_empty() {
-        return Some(pace);
+        return Some(next);
     }
     let outcomes = replica.propose_batched(&entries, Some(Box::new(permits))).await.ok()?;
-    let took = arrived.elapsed();
+    let units = |outcome: &Bytes| decode(outcome).map_or(0, |it| cost::of_outcome(&it));
+    // True after a timer that held up the rest of an ordered batch.
     let mut is_stopped = false;
-    for (run, outcome) in runs.iter().zip(&outcomes) {
-        let units = decode(outcome).map_or(0, |outcome| cost::of_outcome(&outcome));
-        run.payers.meters().for_each(|meter| meter.charge(units));
-        if !is_stopped && is_preempted(outcome) {
-            is_stopped = true;
-            pace.retry = run.estimate.map(Estimate::raised);
-        } else if !is_stopped {
-            runner.scheduler.record_latency(replica, run.owner, &run.call, 1, took);
-            queue.skip(&run.queued);
-            pace.fired += 1;
+    for (mut run, mut outcome) in runs.into_iter().zip(outcomes) {
+        if is_stopped {
+            if is_preempted(&outcome) {
+                run.payers.meters().for_each(|meter| meter.refund(1));
+            }
+            run.payers.charge(units(&outcome));
+            continue;
         }
+        is_stopped = !last.met_lock && (is_preempted(&outcome) || locked_by(&outcome).is_some());
+        while is_preempted(&outcome) {
+            let Some(again) = repeat(runner, replica, &mut run).await else { return Some(next) };
+            outcome = again;
+        }
+        run.payers.charge(units(&outcome));
+        runner.scheduler.record_latency(
+            replica,
+            run.entry.owner(),
+            &run.call,
+            1,
+            arrived.elapsed(),
+        );
+        queue.skip(&run.queued);
+        next.passed += 1;
+        next.met_lock |= locked_by(&outcome).is_some();
     }
-    Some(pace)
+    Some(next)
+}
+
+/// Proposes a preempted run again, with a larger quantum. Returns its outcome.
+async fn repeat(runner: &FunctionRunner, replica: &Replica, run: &mut Run) -> Option<Bytes> {
+    run.payers.charge(cost::of_fuel(Some(run.entry.quantum?)));
+    let estimate = *run.estimate.insert(run.estimate?.raised());
+    let executor = Executor::Log(replica.id);
+    let permit = runner.scheduler.admit(run.entry.owner(), executor, &[estimate]).await.ok()?;
+    run.entry.stamp = replica.now();
+    run.entry.quantum = estimate.quantum();
+    let mut entries = EntryBatch::default();
+    entries.push(&run.entry);
+    replica.propose_batched(&entries, Some(Box::new(permit))).await.ok()?.pop()
 }
 
 /// Returns a timer's author, if still authorized. Returns `Some(None)` if the author is not a

@@ -28,7 +28,7 @@ use crate::config::directory::Identity;
 use crate::config::{NodeConfig, Timing, raft_config};
 use crate::cross_shard::Attempts;
 use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
-use crate::functions::{Executor, FunctionRunner, Scheduler};
+use crate::functions::{Executor, FunctionRunner, Scheduler, Seeds};
 use crate::limits::{BOOTSTRAP_WAIT, CONCURRENT_OPENS_MAX, FORWARDED_REQUESTS_MAX, HANDOVER_WAIT};
 use crate::monitoring::RequestRecorder;
 use crate::node::dispatch::Features;
@@ -108,6 +108,7 @@ impl ShardedRaftNode {
         let access = Arc::new(AccessControl::new(node.clone()));
         let features = Arc::new(Features {
             runner: Arc::new(FunctionRunner {
+                seeds: Seeds::random(),
                 node: node.clone(),
                 access: access.clone(),
                 scheduler,

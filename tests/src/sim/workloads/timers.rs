@@ -3,6 +3,7 @@
 //! Each of these calls, and each run, appends a line to a key with the timer's name. The lines are
 //! replayed on a model of one timer: a run must belong to the last `set`, must not be early, and
 //! must happen exactly once. Some runs fault until the final check repairs and retries them.
+//! Some calls and runs take long enough to be preempted.
 
 use std::time::Duration;
 
@@ -58,6 +59,8 @@ async fn timers(client: &Client) -> Result<Vec<Timer>, Error> {
 async fn repair(client: &Client) -> Result<usize, Error> {
     let all = timers(client).await?;
     for timer in all.iter().filter(|timer| timer.state == TimerState::Failed) {
+        let ended = timer.last.as_ref().map(|last| &last.ended);
+        assert!(matches!(ended, Some(Ok(_))), "timers: a run was refused: {ended:?}");
         client.put(format!("{}/oil", timer.name()), "").await?;
         client.timers().retry("probe", timer.name()).await?;
     }
