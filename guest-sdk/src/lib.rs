@@ -73,6 +73,8 @@ mod panic;
 /// - `cross_shard`: the function may access any shard.
 pub use aspen_guest_macros::component;
 #[doc(hidden)]
+pub use aspen_guest_macros::flags_column;
+#[doc(hidden)]
 pub use aspen_tables::scalar;
 pub use aspen_tables::scalar::{Decimal, Timestamp, Uuid};
 pub use aspen_tables::{chrono, rust_decimal, uuid};
@@ -91,7 +93,7 @@ pub use wit_bindgen;
 ///
 /// With `derive_serde` after the options, the world's types implement `Serialize`, `Deserialize`,
 /// `Column` and `PartialEq`: tests can pass them to `Harness::invoke`, and tables and
-/// [`store::put_as`] can store them. The crate must depend on `serde`. Flags are stored as their
+/// [`store::put_as`] can store them. The crate must depend on `serde`. `put_as` stores flags as
 /// bits, so add new flags at the end.
 #[macro_export]
 macro_rules! function {
@@ -126,23 +128,14 @@ macro_rules! function {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! bitflags {
-    ($(#[$($attribute:tt)*])* pub struct $name:ident : $bits:ty { $($flags:tt)* }) => {
+    ($(#[$($attribute:tt)*])* pub struct $name:ident : $bits:ty {
+        $($(#[$($docs:tt)*])* const $flag:ident = $bit:expr;)*
+    }) => {
         $crate::wit_bindgen::rt::bitflags::bitflags! {
-            $(#[$($attribute)*])* pub struct $name: $bits { $($flags)* }
+            $(#[$($attribute)*])* pub struct $name: $bits { $($(#[$($docs)*])* const $flag = $bit;)* }
         }
 
-        impl $crate::Column for $name {
-            const TYPE: $crate::table::Json = <u32 as $crate::Column>::TYPE;
-
-            fn encode(&self, out: &mut $crate::table::Encoder) {
-                out.value(&u32::from(self.bits()));
-            }
-
-            fn decode(input: &mut $crate::table::Decoder<'_>) -> Self {
-                let flags = input.value::<u32>().try_into().ok().and_then(Self::from_bits);
-                flags.expect("a stored flag is unknown")
-            }
-        }
+        $crate::flags_column!(enum $name { $($flag,)* });
 
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(

@@ -29,6 +29,14 @@
 //! Task::per_hours("a").sum();
 //! ```
 //!
+//! Only a decimal has a scale:
+//!
+//! ```compile_fail,E0080
+//! #[derive(aspen_guest::Table)]
+//! #[table(tag = team)]
+//! struct Budget { team: String, #[column(scale = 2)] amount: f64 }
+//! ```
+//!
 //! | attribute | meaning |
 //! |---|---|
 //! | `#[table(tag = a, key = (b, c))]` | the primary key; `key` may be one field, or omitted |

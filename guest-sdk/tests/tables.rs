@@ -38,6 +38,16 @@ struct Sample {
     rate: Decimal,
     paid_at: Timestamp,
     token: Uuid,
+    rights: Rights,
+}
+
+aspen_guest::bitflags! {
+    #[derive(Debug)]
+    pub struct Rights: u8 {
+        /// As `wit-bindgen` generates it.
+        const READ = 1 << 0;
+        const GRANT_ALL = 1 << 1;
+    }
 }
 
 #[derive(Debug, Column)]
@@ -82,6 +92,7 @@ fn samples() -> [Sample; 3] {
         rate: Decimal::new(150, 2),
         paid_at: "0001-01-01T00:00:00Z".parse().unwrap(),
         token: Uuid::nil(),
+        rights: Rights::empty(),
     };
     let second = Sample {
         id: (1 << 53) + 1,
@@ -99,6 +110,7 @@ fn samples() -> [Sample; 3] {
         rate: "7.9228162514264337593543950335".parse().unwrap(),
         paid_at: "9999-12-31T23:59:59.999999Z".parse().unwrap(),
         token: "0190b5a0-7d7d-7000-8000-0000000000ff".parse().unwrap(),
+        rights: Rights::all(),
         ..first()
     };
     let third = Sample {
@@ -117,6 +129,7 @@ fn samples() -> [Sample; 3] {
         rate: Decimal::new(-3, 0),
         paid_at: Timestamp::from_timestamp_micros(-1).unwrap(),
         token: Uuid::max(),
+        rights: Rights::READ,
         ..first()
     };
     [first(), second, third]
@@ -268,4 +281,82 @@ fn sequence_starts_after_existing_rows_and_never_repeats() {
 #[should_panic = "use the table API"]
 fn raw_write_to_a_table_is_refused() {
     Harness::new().run(|| store::put("@table/entry/row/{0}", ""));
+}
+
+#[test]
+fn records_of_hand_written_wit_are_stored_as_exact_types() {
+    #[derive(Column)]
+    struct Amount {
+        decimal_text: String,
+    }
+    #[derive(Column)]
+    struct Time {
+        unix_micros: i64,
+    }
+    #[derive(Column)]
+    struct Id {
+        uuid_text: String,
+    }
+    #[derive(Table)]
+    #[table(tag = id, key = due)]
+    struct Bill {
+        id: Id,
+        due: Time,
+        #[column(scale = 2)]
+        amount: Amount,
+    }
+
+    let id = || Id { uuid_text: "F".repeat(32) };
+    let bill = |text: &str| Bill {
+        id: id(),
+        due: Time { unix_micros: -1 },
+        amount: Amount { decimal_text: text.into() },
+    };
+    Harness::new().run(|| {
+        assert!(bill("1.005").insert().is_err());
+        bill("1.5").insert().unwrap();
+        let found = Bill::get(id(), Time { unix_micros: -1 }).unwrap();
+        assert_eq!(found.id.uuid_text, Uuid::max().to_string());
+        assert_eq!((&*found.amount.decimal_text, found.due.unix_micros), ("1.50", -1));
+    });
+}
+
+#[test]
+fn bound_in_a_leap_second_is_before_the_next_day() {
+    #[derive(Table)]
+    #[table(tag = log, key = time)]
+    struct Event {
+        log: u8,
+        time: Timestamp,
+    }
+
+    let time = |text: &str| text.parse::<Timestamp>().unwrap();
+    Harness::new().run(|| {
+        for text in ["2016-12-31T23:59:59.999999Z", "2017-01-01T00:00:00Z"] {
+            Event { log: 1, time: time(text) }.insert().unwrap();
+        }
+        let leap = time("2016-12-31T23:59:60.5Z");
+        assert_eq!(Event::scan(1).range(..leap).count(), 1);
+        assert_eq!(Event::scan(1).range(leap..).count(), 1);
+    });
+}
+
+#[test]
+fn wide_table_can_be_migrated_again_and_again() {
+    let cases = Vec::from_iter((0..1500).map(|at| format!("case-{at}")));
+    let fields = json!([{"name": "id", "type": "u8"}, {"name": "kind", "type": {"enum": cases}}]);
+    let mut table = None;
+    for version in 1..12 {
+        let mut schema =
+            json!({"name": "wide", "version": version, "key": ["id"], "fields": fields});
+        if version > 1 {
+            schema["previous"] =
+                json!({"fields": [fields[0]], "export": aspen_tables::schema::MIGRATION_EXPORT});
+        }
+        let schema = Schema::parse(schema.to_string().as_bytes()).unwrap();
+        let next = aspen_tables::evolve::plan(table.as_ref(), &schema).unwrap().target.unwrap();
+        assert_eq!(next.former.last().map_or(0, |it| it.version), version - 1);
+        assert!(next.former.len() <= 1);
+        table = Some(next);
+    }
 }

@@ -3,6 +3,8 @@
 //! Guarantees that cases and nested fields have the names that a client derives from their WIT, so
 //! a value looks the same in a row and in a function's result.
 
+use std::collections::BTreeMap;
+
 use heck::{ToKebabCase, ToSnakeCase};
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
@@ -22,6 +24,7 @@ struct Payload {
 pub(crate) fn column(input: &DeriveInput) -> Result<TokenStream> {
     let sdk = quote!(::aspen_guest::table);
     let (ty, encode, decode) = match &input.data {
+        Data::Struct(data) if let Some(exact) = exact_type(&data.fields) => exact,
         Data::Struct(data) => {
             let Payload { ty, fields, encode, decode } = payload(&data.fields)?;
             let ty = ty.ok_or_else(|| Error::new_spanned(input, "expected fields"))?;
@@ -52,8 +55,49 @@ pub(crate) fn column(input: &DeriveInput) -> Result<TokenStream> {
         }
         Data::Union(_) => return Err(Error::new_spanned(input, "a union cannot be stored")),
     };
-    let ident = &input.ident;
-    Ok(quote! {
+    Ok(implement(&input.ident, ty, encode, decode))
+}
+
+pub(crate) fn flags(input: &syn::ItemEnum) -> TokenStream {
+    let flags = input.variants.iter().map(|it| (it.ident.to_string().to_kebab_case(), &it.ident));
+    let (names, flags): (Vec<_>, Vec<_>) = BTreeMap::from_iter(flags).into_iter().unzip();
+    let ty = join("{\"flags\":[", names.iter().map(|name| text(&quoted(name))), "]}");
+    let encode = quote! {
+        out.array(self.iter_names().count());
+        #(if self.contains(Self::#flags) { out.case(#names, false); })*
+    };
+    let decode = quote!((0..input.length()).map(|_| match input.case() {
+        #(#names => Self::#flags,)*
+        _ => ::aspen_guest::table::Decoder::mismatch(),
+    }).collect());
+    implement(&input.ident, ty, encode, decode)
+}
+
+/// Returns the type, encoder and decoder of a record of `aspen:function/types`, which the host
+/// recognizes by its field.
+fn exact_type(fields: &Fields) -> Option<(TokenStream, TokenStream, TokenStream)> {
+    let field = fields.iter().next().filter(|_| fields.len() == 1)?.ident.as_ref()?;
+    let (ty, convert) = match &*field.to_string() {
+        "decimal_text" => (quote!(Decimal), quote!(to_string)),
+        "unix_micros" => (quote!(Timestamp), quote!(timestamp_micros)),
+        "uuid_text" => (quote!(Uuid), quote!(to_string)),
+        _ => return None,
+    };
+    Some((
+        quote!(<::aspen_guest::#ty as ::aspen_guest::Column>::TYPE),
+        quote!(out.value(&self.#field);),
+        quote!(Self { #field: input.value::<::aspen_guest::#ty>().#convert() }),
+    ))
+}
+
+fn implement(
+    ident: &Ident,
+    ty: TokenStream,
+    encode: TokenStream,
+    decode: TokenStream,
+) -> TokenStream {
+    let sdk = quote!(::aspen_guest::table);
+    quote! {
         #[deny(unreachable_patterns)]
         #[allow(clippy::init_numbered_fields)]
         impl #sdk::Column for #ident {
@@ -68,7 +112,7 @@ pub(crate) fn column(input: &DeriveInput) -> Result<TokenStream> {
                 #decode
             }
         }
-    })
+    }
 }
 
 pub(crate) fn row(input: &DeriveInput) -> Result<TokenStream> {

@@ -33,6 +33,13 @@ pub fn derive_column(input: TokenStream) -> TokenStream {
     expand(input, column::column)
 }
 
+/// Implements `Column` for the flags that `wit-bindgen` generates, given as `enum Name { FLAG, }`.
+#[doc(hidden)]
+#[proc_macro]
+pub fn flags_column(input: TokenStream) -> TokenStream {
+    column::flags(&parse_macro_input!(input)).into()
+}
+
 fn expand(
     input: TokenStream,
     derive: fn(&DeriveInput) -> syn::Result<proc_macro2::TokenStream>,

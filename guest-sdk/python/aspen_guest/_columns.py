@@ -141,6 +141,8 @@ def _default(field: Field[Any]) -> dict[str, Any]:
     """Returns a field's default if a schema can hold it. Other factories may not be constant."""
     factory: Any = field.default_factory
     value = factory() if factory in (list, dict) else field.default
+    if isinstance(value, Flag):
+        return {"default": sorted(map(case_name, value))}
     if isinstance(value, Enum):
         value = case_name(value)
     elif is_unit_case(type(value)):
@@ -184,8 +186,8 @@ def _column(hint: Any, outer: tuple[Any, ...]) -> _Column:
         return _Column(items.schema, items.dump, lambda values: tuple(items.load(values)))
     if origin is tuple and args:
         return _tuple([_column(it, outer) for it in args])
-    if isinstance(hint, EnumType) and not issubclass(hint, Flag):
-        return _enum(hint)
+    if isinstance(hint, EnumType):
+        return _flags(hint) if issubclass(hint, Flag) else _enum(hint)
     if isinstance(hint, type) and is_dataclass(hint):
         return _record(hint, RowType(hint, outer))
     # A `NewType`, or an alias from a `type` statement.
@@ -245,6 +247,20 @@ def _enum(cls: Any) -> _Column:
     # Hashing a member would run Python code.
     names = {id(member): name for name, member in members.items()}
     return _Column({"enum": list(members)}, lambda it: names.get(id(it), it), members.__getitem__)
+
+
+def _flags(cls: Any) -> _Column:
+    members = _by_name(list(cls))
+
+    def dump(value: Any) -> Any:
+        if type(value) is not cls or sum(it.value for it in value if it) != value.value:
+            return repr(value)
+        return sorted(map(case_name, value))
+
+    def load(names: list[str]) -> Any:
+        return cls(sum(members[name].value for name in names))
+
+    return _Column({"flags": list(members)}, dump, load)
 
 
 def _record(cls: type, row: RowType[Any]) -> _Column:

@@ -9,6 +9,7 @@
 //! list, tuple                           an array
 //! record                                an array of the fields, sorted by their names
 //! map                                   a map, sorted by the bytes of its keys
+//! flags                                 an array of names, sorted by their bytes
 //! enum, variant                         "case" or {"case": payload}
 //! ```
 //!
@@ -77,6 +78,13 @@ impl Type {
             (Self::Uuid, Token::Bytes(bytes)) => bytes.len() == size_of::<Uuid>(),
             (Self::Enum(cases), Token::Text(name)) => cases.contains(name),
             (Self::Variant(cases), Token::Text(name)) => cases.get(name)?.is_none(),
+            (Self::Flags(names), Token::Array(length)) => {
+                let mut previous = None;
+                (0..length).all(|_| match canonical(input) {
+                    Some(Token::Text(it)) => previous.replace(it) < Some(it) && names.contains(it),
+                    _ => false,
+                })
+            }
             (ty, Token::Array(length)) => {
                 return ty.elements(length)?.try_for_each(|ty| ty.skip(input));
             }
@@ -153,6 +161,7 @@ impl Type {
     fn elements(&self, length: usize) -> Option<impl Iterator<Item = &Type>> {
         let (types, fields) = match self {
             Self::List(ty) => (std::slice::from_ref(&**ty), Default::default()),
+            Self::Flags(_) => (std::slice::from_ref(&Self::String), Default::default()),
             Self::Tuple(types) if types.len() == length => (&types[..], Default::default()),
             Self::Record(fields) if fields.len() == length => (&[][..], fields.values()),
             _ => return None,

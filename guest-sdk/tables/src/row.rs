@@ -317,3 +317,28 @@ fn stored_values(fields: &[Field], mut stored: &[u8]) -> Option<Values> {
 pub fn corrupt(table: &Descriptor) -> TableError {
     Corrupt.error(format!("a row of {} is corrupt: it does not match the schema", table.name))
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn nested_values_and_defaults_count_as_work() {
+        let fields: Vec<Field> = serde_json::from_value(json!([
+            {"name": "points", "type": {"list": {"tuple": ["u8"]}}},
+            {"name": "note", "type": "string", "default": "x".repeat(3200)},
+        ]))
+        .unwrap();
+        let mut stored = vec![];
+        let points = Value::List(vec![Value::List(vec![Value::Integer(0)]); 1000]);
+        Value::List(vec![points]).write(&mut stored);
+        let values = Values::take_stored(&fields, &mut &*stored).unwrap();
+        let checks = values.work;
+        assert_eq!(checks, 2001 / CHECKS_PER_DECODE);
+        assert!(
+            values.with_defaults(&fields).unwrap().work > checks + 3200 / DEFAULT_BYTES_PER_DECODE
+        );
+    }
+}

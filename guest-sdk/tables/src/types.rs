@@ -50,6 +50,8 @@ pub enum Type {
     Tuple(Vec<Type>),
     Record(BTreeMap<String, Type>),
     Enum(BTreeSet<String>),
+    /// A set of these names. A value is a sorted list.
+    Flags(BTreeSet<String>),
     /// Cases, each with an optional payload.
     Variant(BTreeMap<String, Option<Type>>),
 }
@@ -98,7 +100,9 @@ impl Type {
             (Self::Decimal(Some(own)), Self::Decimal(Some(other))) => {
                 own.0 >= other.0 && own.1 == other.1
             }
-            (Self::Enum(own), Self::Enum(other)) => own.is_superset(other),
+            (Self::Enum(own), Self::Enum(other)) | (Self::Flags(own), Self::Flags(other)) => {
+                own.is_superset(other)
+            }
             (Self::Variant(own), Self::Enum(other)) => {
                 other.iter().all(|case| own.get(case) == Some(&None))
             }
@@ -128,6 +132,7 @@ impl Type {
             (Self::Tuple(new), Self::Tuple(old)) => {
                 new.len() < old.len() || new.iter().zip(old).any(|(a, b)| a.drops_parts_of(b))
             }
+            (Self::Flags(new), Self::Flags(old)) => !new.is_superset(old),
             (_, Self::Record(fields)) => fields.iter().any(|(name, old)| drops(name, old)),
             (_, Self::Variant(cases)) => {
                 cases.iter().any(|(name, old)| old.as_ref().is_some_and(|old| drops(name, old)))
@@ -177,6 +182,7 @@ impl Type {
             Self::Record(fields) if fields.keys().any(|it| it.len() > IDENTIFIER_BYTES_MAX) => {
                 Err(Invalid.error(format!("a field's name has up to {IDENTIFIER_BYTES_MAX} bytes")))
             }
+            Self::Flags(names) if names.is_empty() => Err(Invalid.error("flags need a name")),
             Self::Record(fields) => fields.values().try_for_each(validate),
             Self::Variant(cases) => cases.values().flatten().try_for_each(validate),
             _ => Ok(()),
@@ -199,6 +205,14 @@ impl Type {
             (Self::Variant(cases), Value::Text(name)) if cases.get(name) == Some(&None) => {}
             (Self::List(ty), Value::List(items)) => {
                 std::iter::repeat(&**ty).zip(items).enumerate().try_for_each(element)?;
+            }
+            (Self::Flags(names), Value::List(items)) => {
+                let flag = |item: &Value| match item {
+                    Value::Text(name) if let Some(name) = names.get(name) => Ok(name.as_str()),
+                    _ => Err(item.mismatch(self)),
+                };
+                let set = items.iter().map(flag).collect::<Result<BTreeSet<_>, _>>()?;
+                *items = set.into_iter().map(Value::from).collect();
             }
             (Self::Tuple(types), Value::List(items)) if types.len() == items.len() => {
                 types.iter().zip(items).enumerate().try_for_each(element)?;
@@ -262,11 +276,14 @@ impl Type {
                 floor.rescale(scale.into());
                 Some(floor.into())
             }
-            // A key holds only the whole microseconds.
-            (Self::Timestamp, Value::Timestamp(_)) => Some(value.clone()),
+            // A key holds only the whole microseconds, and no leap seconds.
+            (Self::Timestamp, Value::Timestamp(time)) => {
+                let micros = time.timestamp_subsec_micros().min(999_999);
+                scalar::Timestamp::from_timestamp(time.timestamp(), 1000 * micros).map(Value::from)
+            }
             (Self::Timestamp, Value::Text(text)) => {
                 let time = text.parse().ok().filter(|time| scalar::to_micros(*time).is_err());
-                time.map(Value::Timestamp)
+                self.floor(&Value::Timestamp(time?))
             }
             _ => None,
         }
@@ -413,6 +430,7 @@ impl Display for Type {
                 write!(f, "record {{ {} }}", list(fields))
             }
             Self::Enum(cases) => write!(f, "enum {{ {} }}", list(cases)),
+            Self::Flags(names) => write!(f, "flags {{ {} }}", list(names)),
             Self::Variant(cases) => {
                 let case = |(name, ty): (&String, &Option<Type>)| match ty {
                     Some(ty) => format!("{name}({ty})"),

@@ -2,10 +2,12 @@
 //
 // Values have the same JavaScript types as WIT arguments. `t.u32.default(0)` declares a field with
 // a default, which must be a scalar, `[]` or `{}`.
-import { Column, RowCodec, type Shape, convert, readBytes } from './rows.ts';
+import { Column, RowCodec, type Shape, convert, readBytes, snakeCase } from './rows.ts';
 import { isPlain, refuse } from './values.ts';
 
 type Values<Items extends Column[]> = { [At in keyof Items]: Items[At]['value'] };
+
+type Flags<Names extends string[]> = { [Name in Names[number]]?: boolean };
 
 type Case<Cases> = {
   [Tag in keyof Cases]: Cases[Tag] extends Column<infer T> ? { tag: Tag; val: T } : { tag: Tag };
@@ -116,6 +118,21 @@ function enumeration<const Names extends string[]>(...names: Names): Column<Name
 }
 
 export { enumeration as enum };
+
+/** WIT `flags`: a value of `t.flags('read', 'grantAll')` is `{ read: true, grantAll: false }`. */
+export function flags<const Names extends string[]>(...names: Names): Column<Flags<Names>> {
+  const stored = new Map(names.map((name) => [name, snakeCase(name).replaceAll('_', '-')]));
+  const isFlag = ([name, flag]: [string, unknown]) =>
+    stored.has(name) && (flag === undefined || typeof flag === 'boolean');
+  return new Column(
+    { flags: [...stored.values()] },
+    (set) => Object.fromEntries(names.map((name) => [name, set.includes(stored.get(name))])),
+    (value) =>
+      isPlain(value) && Object.entries(value).every(isFlag)
+        ? names.filter((name) => value[name] === true).map((name) => stored.get(name))
+        : refuse(value, `expected an object with booleans named ${names.join(', ')}`),
+  );
+}
 
 /**
  * One of several cases, each with a payload or `null`. Values of

@@ -16,8 +16,8 @@ use aspen_tests::typed::bank::{Bank, Receipt};
 use aspen_tests::typed::echo::*;
 use aspen_tests::typed::table_fixture;
 use aspen_tests::typed::tables::{
-    ClassAt, ClassRow_, ClassTable, MovingRow, MovingTable, SamplePayment, SamplePlace, SampleRow,
-    SampleStatus, SampleTable,
+    ClassAt, ClassRow_, ClassTable, MovingRow, MovingTable, SamplePayment, SamplePlace,
+    SampleRights, SampleRow, SampleStatus, SampleTable,
 };
 use serde_json::json;
 
@@ -254,6 +254,7 @@ async fn check_values(client: &Client) {
         rate: "7.9228162514264337593543950335".parse().unwrap(),
         paid_at: "9999-12-31T23:59:59.999999Z".parse().unwrap(),
         token: "0190b5a0-7d7d-7000-8000-0000000000ff".parse().unwrap(),
+        rights: SampleRights { grant_all: true, read: true },
     };
     assert_eq!(table.get("g", id, ReadAt::Latest).await.unwrap().unwrap(), want);
     assert_eq!(table.get("g", 1, ReadAt::Latest).await.unwrap(), None);

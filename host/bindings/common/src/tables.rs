@@ -44,6 +44,8 @@ pub enum Datum {
     List(Vec<Datum>),
     Tuple(Vec<Datum>),
     Record(Vec<(String, Datum)>),
+    /// Every flag of the type, and true if it is set.
+    Flags(Vec<(String, bool)>),
     Case(String, Option<Box<Datum>>),
     /// A case of a `result`, and true if it is `ok`.
     Result(bool, Box<Datum>),
@@ -152,6 +154,10 @@ impl Datum {
             (FieldValue::List(items), Some(Type::Tuple(types))) => {
                 let items = items.into_iter().zip(types);
                 Self::Tuple(items.map(|(item, ty)| Self::new(item, Some(ty))).collect())
+            }
+            (FieldValue::List(set), Some(Type::Flags(names))) => {
+                let flag = |name: &String| (name.clone(), set.contains(&name.as_str().into()));
+                Self::Flags(names.iter().map(flag).collect())
             }
             (FieldValue::List(items), ty) => {
                 let ty = if let Some(Type::List(element)) = ty { Some(&**element) } else { None };

@@ -139,6 +139,10 @@ pub fn datum(value: Datum) -> JsDatum {
             let entries = entries.into_iter().map(|(name, value)| (name, datum(value))).collect();
             JsDatum::H(Entries { entries })
         }
+        Datum::Flags(flags) => {
+            let fields = flags.into_iter().map(|(name, is_set)| (name, Datum::Bool(is_set)));
+            datum(Datum::Record(fields.collect()))
+        }
         Datum::Case(case, payload) => {
             let mut entries = vec![("tag".into(), Datum::Text(case))];
             entries.extend(payload.map(|payload| ("val".into(), *payload)));

@@ -46,6 +46,7 @@ test('values follow the schema', async () => {
     rate: '7.9228162514264337593543950335',
     paidAt: 253402300799999999n,
     token: '0190b5a0-7d7d-7000-8000-0000000000ff',
+    rights: { grantAll: true, read: true },
   };
   assert.deepEqual(await sample.get(['g', id]), want);
   assert.deepEqual(await client.table('sample').get(['g', id]), want);

@@ -1,6 +1,6 @@
 /**
  * Types for `client.component('tables')`, generated from the component
- * `sha256:f6083895192fbae8e31dd0f41819c3e318e33e0ce0a04d937829d026a76dccfd`.
+ * `sha256:782c98567e139c06745d3d01d4b05526d9b5e3e9b98b0cb19024125a5369efa6`.
  *
  * Do not edit. Regenerate with `aspen function client-gen --lang typescript`.
  */
@@ -35,6 +35,11 @@ export type SamplePlace = {
 export type SamplePayment =
   | { tag: 'card'; val: bigint }
   | { tag: 'cash' };
+
+export type SampleRights = {
+  grantAll: boolean;
+  read: boolean;
+};
 
 export type ClassRow_ = {
   self: bigint;
@@ -109,6 +114,7 @@ export type SampleRow = {
   rate: string;
   paidAt: bigint;
   token: string;
+  rights: SampleRights;
 };
 
 export type SampleTable = import('aspen').Table<
@@ -138,7 +144,8 @@ export function sampleTable(client: import('aspen').Client): SampleTable {
     '{"name":"place","type":{"record":{"x":"s16","y":"f32"}}},{"name":"payment",' +
     '"type":{"variant":{"card":"u64","cash":null}}},{"name":"price",' +
     '"type":{"decimal":[18,2]}},{"name":"rate","type":{"decimal":null}},' +
-    '{"name":"paid_at","type":"timestamp"},{"name":"token","type":"uuid"}],' +
-    '"key":["group","id"],"indexes":[]}';
+    '{"name":"paid_at","type":"timestamp"},{"name":"token","type":"uuid"},' +
+    '{"name":"rights","type":{"flags":["grant-all","read"]}}],"key":["group","id"],' +
+    '"indexes":[]}';
   return client.table('sample', { schema });
 }

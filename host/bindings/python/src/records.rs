@@ -10,7 +10,7 @@ use aspen_client::{
 use aspen_core::state::Timer;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict, PyList, PyTuple};
+use pyo3::types::{PyBytes, PyDict, PyList, PySet, PyTuple};
 
 /// Instantiates a class from `aspen.types`.
 pub fn instance<'py, A>(py: Python<'py>, class: &str, fields: A) -> PyResult<Bound<'py, PyAny>>
@@ -87,6 +87,10 @@ pub fn datum(py: Python<'_>, value: Datum) -> PyResult<Py<PyAny>> {
         Datum::List(items) => each(items)?.into_py_any(py),
         Datum::Tuple(items) => PyTuple::new(py, each(items)?)?.into_py_any(py),
         Datum::Case(case, Some(payload)) => (case, datum(py, *payload)?).into_py_any(py),
+        Datum::Flags(flags) => {
+            let set = flags.into_iter().filter_map(|(name, is_set)| is_set.then_some(name));
+            PySet::new(py, set)?.into_py_any(py)
+        }
         Datum::Record(entries) => {
             let dict = PyDict::new(py);
             for (name, value) in entries {

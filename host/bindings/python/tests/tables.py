@@ -1,5 +1,5 @@
 """A typed client for `tables`, generated from the component
-`sha256:f6083895192fbae8e31dd0f41819c3e318e33e0ce0a04d937829d026a76dccfd`.
+`sha256:782c98567e139c06745d3d01d4b05526d9b5e3e9b98b0cb19024125a5369efa6`.
 
 Do not edit. Regenerate with `aspen function client-gen --lang python`.
 """
@@ -47,6 +47,9 @@ SamplePlace = aspen.TypedDict("SamplePlace", {"x": int, "y": float})
 
 
 SamplePayment = typing.Union[tuple[typing.Literal["card"], int], typing.Literal["cash"]]
+
+
+SampleRights = set[typing.Literal["grant-all", "read"]]
 
 
 ClassRow_ = aspen.TypedDict("ClassRow_", {
@@ -280,6 +283,7 @@ SampleRow = aspen.TypedDict("SampleRow", {
     "rate": aspen.types.Decimal,
     "paid_at": aspen.types.datetime,
     "token": aspen.types.UUID,
+    "rights": SampleRights,
 })
 
 _SCHEMA_sample = (
@@ -293,8 +297,9 @@ _SCHEMA_sample = (
     '{"name":"place","type":{"record":{"x":"s16","y":"f32"}}},{"name":"payment",'
     '"type":{"variant":{"card":"u64","cash":null}}},{"name":"price",'
     '"type":{"decimal":[18,2]}},{"name":"rate","type":{"decimal":null}},'
-    '{"name":"paid_at","type":"timestamp"},{"name":"token","type":"uuid"}],'
-    '"key":["group","id"],"indexes":[]}'
+    '{"name":"paid_at","type":"timestamp"},{"name":"token","type":"uuid"},'
+    '{"name":"rights","type":{"flags":["grant-all","read"]}}],"key":["group","id"],'
+    '"indexes":[]}'
 )
 
 

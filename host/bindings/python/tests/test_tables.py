@@ -48,6 +48,7 @@ class Tables(unittest.TestCase):
             "rate": Decimal("7.9228162514264337593543950335"),
             "paid_at": datetime.max.replace(tzinfo=timezone.utc),
             "token": UUID("0190b5a0-7d7d-7000-8000-0000000000ff"),
+            "rights": set(["grant-all", "read"]),
         }
         table = SampleTable(self.client)
         # Unlike equality, `repr` distinguishes 2 from 2.0.

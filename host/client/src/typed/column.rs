@@ -39,6 +39,19 @@ macro_rules! column {
             }
         }
     };
+    (flags $name:ident { $($flag:ident: bool = $text:literal,)* }) => {
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        pub struct $name {
+            $(pub $flag: bool,)*
+        }
+
+        impl $crate::typed::Column for $name {
+            fn from_field(value: $crate::tables::FieldValue) -> Option<Self> {
+                let $crate::tables::FieldValue::List(set) = value else { return None };
+                Some(Self { $($flag: set.contains(&$text.into()),)* })
+            }
+        }
+    };
     ($(#[$derive:meta])? variant $name:ident { $($case:ident $(($ty:ty))? = $text:literal,)* }) => {
         #[derive(Clone, Debug, PartialEq)]
         $(#[$derive])?

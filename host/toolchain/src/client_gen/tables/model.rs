@@ -57,7 +57,7 @@ impl<'a> Model<'a> {
         model
     }
 
-    /// Returns the name of a record, enum or variant, and `None` for any other type.
+    /// Returns the name of a record, enum, variant or flags, and `None` for any other type.
     pub fn name(&self, ty: &Type) -> Option<String> {
         self.types.iter().find(|(_, named)| *named == ty).map(|(name, _)| name.clone())
     }
@@ -70,7 +70,9 @@ impl<'a> Model<'a> {
                     self.add(ty, &format!("{location}-part-{at}"), scope);
                 }
             }
-            Type::Record(_) | Type::Enum(_) | Type::Variant(_) if self.name(ty).is_none() => {
+            Type::Record(_) | Type::Enum(_) | Type::Variant(_) | Type::Flags(_)
+                if self.name(ty).is_none() =>
+            {
                 for (name, member) in members(ty) {
                     if let Some(member) = member {
                         self.add(member, &format!("{location}-{name}"), scope);
@@ -83,7 +85,7 @@ impl<'a> Model<'a> {
     }
 }
 
-/// The fields of a row or record, or the cases of an enum or variant.
+/// The fields of a row, record or flags, or the cases of an enum or variant.
 pub(super) type Members<'a> = Vec<(&'a str, Option<&'a Type>)>;
 
 pub(super) fn members(ty: &Type) -> Members<'_> {
@@ -91,6 +93,7 @@ pub(super) fn members(ty: &Type) -> Members<'_> {
         Type::Record(fields) => fields.iter().map(|(name, ty)| (&**name, Some(ty))).collect(),
         Type::Variant(cases) => cases.iter().map(|(name, ty)| (&**name, ty.as_ref())).collect(),
         Type::Enum(cases) => cases.iter().map(|name| (&**name, None)).collect(),
+        Type::Flags(names) => names.iter().map(|name| (&**name, Some(&Type::Bool))).collect(),
         _ => vec![],
     }
 }

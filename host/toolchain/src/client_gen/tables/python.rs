@@ -36,6 +36,10 @@ fn definition(model: &Model<'_>, name: &str, ty: &Type) -> String {
         (name, None) if is_enum => name,
         (name, None) => format!("typing.Literal[{name}]"),
     };
+    if let Type::Flags(flags) = ty {
+        let flags = Vec::from_iter(flags.iter().map(|flag| quoted(flag, '"')));
+        return wrapped(&format!("{name} = set[typing.Literal["), &flags, "]]");
+    }
     if let Type::Record(_) = ty {
         return record(model, name, members(ty));
     }

@@ -17,6 +17,7 @@ pub(super) fn write(model: &Model<'_>) -> String {
         let keyword = match ty {
             Type::Record(_) => "record",
             Type::Enum(_) => "enum",
+            Type::Flags(_) => "flags",
             _ => "variant",
         };
         out += &definition(model, keyword, name, members(ty));
@@ -34,7 +35,7 @@ fn definition(model: &Model<'_>, keyword: &str, name: &str, members: Members<'_>
     for (name, ty) in members {
         let words = identifier(name);
         let member = match ty.map(|ty| reference(model, ty)) {
-            Some(ty) if keyword == "record" => format!("{}: {ty}", scope.take(snake(&words, &[]))),
+            Some(ty) if keyword != "variant" => format!("{}: {ty}", scope.take(snake(&words, &[]))),
             Some(ty) => format!("{}({ty})", scope.take(camel(&words))),
             None => scope.take(camel(&words)),
         };

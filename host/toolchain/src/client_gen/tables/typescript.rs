@@ -19,7 +19,7 @@ pub(super) fn write(model: &Model<'_>) -> String {
             (name, None) => format!("\n  | {{ tag: {name} }}"),
         };
         let definition = match members(ty) {
-            fields if matches!(ty, Type::Record(_)) => record(model, fields),
+            fields if matches!(ty, Type::Record(_) | Type::Flags(_)) => record(model, fields),
             cases if cases.is_empty() => " never".into(),
             cases => cases.into_iter().map(case).collect(),
         };

@@ -19,6 +19,11 @@ class Status(enum.Enum):
     WAITING = enum.auto()
 
 
+class Rights(enum.Flag):
+    READ = enum.auto()
+    GRANT_ALL = enum.auto()
+
+
 @dataclass
 class Place:
     y: F32
@@ -55,6 +60,7 @@ class Sample:
     rate: Decimal
     paid_at: datetime
     token: UUID
+    rights: Rights
 
 
 samples = Table(Sample, tag="group", key="id")
@@ -67,15 +73,15 @@ prices = samples.sum("prices", of="price")
 SAMPLES = [
     Sample("g", 1800000000000, -(2**63), 2.0, True, None, b"", Status.HELD,
            [""], {}, (0, ""), Place(0.5, -1), Cash(), Decimal("-0.01"), Decimal("1.50"),
-           datetime.min.replace(tzinfo=UTC), UUID(int=0), small=0),
+           datetime.min.replace(tzinfo=UTC), UUID(int=0), Rights(0), small=0),
     Sample("g", 2**53 + 1, -(2**63), -0.0, True, "é}\0", b"\0\xff", Status.WAITING,
            [], {"b": 1, "a": -1}, (255, "x"), Place(2.0, 0), Card(2**53 + 1),
            Decimal("9999999999999999.99"), Decimal("7.9228162514264337593543950335"),
            datetime.max.replace(tzinfo=UTC), UUID("0190b5a0-7d7d-7000-8000-0000000000ff"),
-           small=2**32 - 1),
+           ~Rights(0), small=2**32 - 1),
     Sample("g", 2**64 - 1, 1, math.nan, False, "", b"}", Status.WAITING,
            ["a", "b"], {}, (1, "y"), Place(-1.0, 1), Cash(), Decimal("0.00"), Decimal(-3),
-           datetime(1969, 12, 31, 23, 59, 59, 999999, UTC), UUID(int=2**128 - 1)),
+           datetime(1969, 12, 31, 23, 59, 59, 999999, UTC), UUID(int=2**128 - 1), Rights.READ),
 ]  # fmt: skip
 
 

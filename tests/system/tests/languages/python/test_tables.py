@@ -11,7 +11,6 @@ import rows
 from aspen_guest import Err, formats
 from aspen_guest.tables import Table
 from aspen_guest.testing import Fault, Harness
-from wit_world import Rights
 
 VECTOR = json.loads(Path("table-vectors.json").read_text(encoding="utf-8"))
 STORED = [(bytes.fromhex(it["key"]), bytes.fromhex(it["value"])) for it in VECTOR["stored"]]
@@ -39,7 +38,7 @@ class DeclarationTest(unittest.TestCase):
         self.assertEqual(list(cases), ["open", "moved", "noted"])
 
     def test_unsupported_type_is_reported_with_its_field(self) -> None:
-        for hint in (set[str], list, dict[int, str], int | str, Any, Rights, Tree):
+        for hint in (set[str], list, dict[int, str], int | str, Any, Tree):
             with self.subTest(hint), self.assertRaisesRegex(TypeError, "^Bad.field: "):
                 Table(make_dataclass("Bad", [("tag", str), ("field", hint)]), tag="tag")
 
