@@ -132,7 +132,9 @@ macro_rules! bitflags {
         $($(#[$($docs:tt)*])* const $flag:ident = $bit:expr;)*
     }) => {
         $crate::wit_bindgen::rt::bitflags::bitflags! {
-            $(#[$($attribute)*])* pub struct $name: $bits { $($(#[$($docs)*])* const $flag = $bit;)* }
+            $(#[$($attribute)*])* pub struct $name: $bits {
+                $($(#[$($docs)*])* const $flag = $bit;)*
+            }
         }
 
         $crate::flags_column!(enum $name { $($flag,)* });
