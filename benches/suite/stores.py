@@ -31,7 +31,7 @@ class Store(Servers):
             words += ["--" + name.replace("_", "-"), value]
         result = json.loads(run(*words, stderr=None, env=self.environment()))
         self.check_running()
-        if "checksum" in result:
+        if "rate" in result and "checksum" in result:
             self.checksums[command] += result.pop("checksum")
         return result
 
