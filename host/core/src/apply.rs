@@ -53,7 +53,7 @@ pub use context::Context;
 pub use effect::AppliedEntry;
 pub use evaluate::{Resolved, resolve};
 pub use idempotency::expired_keys;
-pub use query::{ReadTrace, query};
+pub use query::{ReadTrace, dry_run, query};
 pub use scope::call_in_scope;
 
 /// Applies one committed entry of `shard`.

@@ -22,7 +22,7 @@ pub use components::{
 };
 pub use cross_shard_call::call_cross_shard;
 pub use dependencies::Dependencies;
-pub use query::{query, query_historical, query_tracked, respond};
+pub use query::{query, query_batch, query_historical, query_tracked, respond};
 pub use replay_call::replay_call;
 pub use runner::FunctionRunner;
 pub use scheduler::{Estimate, Executor, Permit, Scheduler, is_preempted};

@@ -119,8 +119,8 @@ pub const QUANTUM_GROWTH: u32 = 8;
 /// bounds the effect of wrong estimates.
 pub const BACKGROUND_WORK_MIN: Duration = Duration::from_millis(1);
 
-/// The longest call that stays in its batch if the batch must queue. Longer calls are resent
-/// separately, which costs about a quarter of this time.
+/// The longest query that stays in its batch, and the longest call if the batch must queue. Longer
+/// ones are resent separately, which costs about a quarter of this time.
 pub const BATCHED_CALL_MAX: Duration = Duration::from_micros(200);
 
 /// How long a principal counts as active after its last response. A client on the same network

@@ -13,13 +13,13 @@
 use aspen_core::codec::{CodecError, decode_first, encode, take};
 use aspen_core::entry::Command;
 use aspen_core::ids::{LayoutId, ShardId, Timestamp};
-use aspen_core::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
+use aspen_core::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, BATCH_READERS_MAX};
 use aspen_core::transaction::Read;
 use serde::de::DeserializeOwned;
 
 use crate::cost::is_upkeep;
 use crate::error::ErrorReply;
-use crate::parameters::Consistency;
+use crate::parameters::{Consistency, Query};
 use crate::request::{Request, Response};
 use crate::timed::Timed;
 
@@ -28,6 +28,8 @@ use crate::timed::Timed;
 pub enum Queue {
     /// Linearizable gets.
     Reads(ShardId),
+    /// Linearizable single-shard queries.
+    Queries(ShardId),
     /// Single-shard transactions and calls.
     Writes(ShardId),
 }
@@ -38,6 +40,15 @@ pub fn queue_of(request: &Request) -> Option<(Queue, usize)> {
     let (queue, weight, reads) = match request {
         Request::Get { shard, reads, consistency: Consistency::Linearizable, .. } => {
             (Queue::Reads(*shard), 1, reads)
+        }
+        Request::Query(Query {
+            shard,
+            call,
+            consistency: Consistency::Linearizable,
+            dry_run: false,
+            cross_shard: false,
+        }) if call.reads.is_empty() => {
+            (Queue::Queries(*shard), BATCH_OPERATIONS_MAX / BATCH_READERS_MAX, &call.reads)
         }
         Request::Write { shard, command, .. } if !is_upkeep(request) => match command {
             Command::Transact(it) => (Queue::Writes(*shard), command.weight(), &it.reads),

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-use aspen_client::{Client, Error, ErrorKind, GuestFault, ReadAt, Val};
+use aspen_client::{
+    Client, Error, ErrorKind, GuestFault, Key, ReadAt, Transact, Val, Value, WriteOp,
+};
 use aspen_core::limits::SESSION_WINDOW;
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
@@ -280,5 +282,37 @@ async fn cluster_long_calls_without_writes_are_flushed_so_that_recovery_skips_th
         flushes().await != before
     })
     .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_queries_of_a_batch_have_their_own_results_and_see_earlier_writes() {
+    let cluster = Cluster::with_shards(3, 2, Timing::default()).await;
+    let client = cluster.client().await;
+    client.functions().upload("probe", aspen_tests::guests::component("probe")).await.unwrap();
+    let check = async |at: u32, round: u32| {
+        let prefix = format!("{{{at}}}/");
+        if at.is_multiple_of(5) {
+            let error = client
+                .query("probe", "disarm", &*prefix, &[prefix.clone().into()], ReadAt::Latest)
+                .await;
+            assert!(error.unwrap_err().to_string().contains(&prefix));
+        } else {
+            let args = [prefix.clone().into(), 1_u32.into(), false.into()];
+            let reply = client.query("probe", "counters", &*prefix, &args, ReadAt::Latest).await;
+            assert_eq!(reply.unwrap().value, Some(Val::List(vec![Val::U64((at * round).into())])));
+        }
+    };
+    for round in 0..50 {
+        // This commit is acknowledged while one shard still holds its locks.
+        let write = |at: u32| {
+            let key = Key::new(format!("{{{at}}}/0")).unwrap();
+            WriteOp::set(key, Value::new(u64::from(at * round).to_le_bytes()).unwrap())
+        };
+        client.commit(Transact::writes((0..40).map(write))).await.unwrap();
+        for _ in 0..3 {
+            futures::future::join_all((0..40).map(|at| check(at, round))).await;
+        }
+    }
     cluster.stop().await;
 }

@@ -33,9 +33,8 @@ pub fn query(
     if let Err(refusal) = call.check().and_then(|()| context.check_shard([&call.key].into_iter())) {
         return refused(refusal);
     }
-    let seen = ReadTrace::new(view);
     let next = header.revision.next();
-    let mut called = match evaluate(&seen, locks, functions, context, next, call, None)? {
+    let mut called = match evaluate(view, locks, functions, context, next, call, None)? {
         Ok((_, called)) => called,
         Err(refusal) => return refused(refusal),
     };
@@ -43,8 +42,24 @@ pub fn query(
     let CallResult { end, fuel, writes, .. } = called;
     let revision = if writes.is_empty() { header.revision } else { next };
     let outcome = Outcome::of_call(end, revision, fuel, writes.len() as u32);
-    let (reads, more_reads) = seen.into_reads();
-    Ok(QueryReply { outcome, dry_run: Some(DryRun { reads, more_reads, writes, log }) })
+    Ok(QueryReply { outcome, dry_run: Some(DryRun { writes, log, ..DryRun::default() }) })
+}
+
+/// Like [`query`], but also reports the keys that the call read.
+pub fn dry_run(
+    view: &dyn View,
+    locks: &Locks,
+    header: &Header,
+    functions: &dyn Functions,
+    context: &Context,
+    call: &Call,
+) -> Result<QueryReply, HostError> {
+    let trace = ReadTrace::new(view);
+    let mut reply = query(&trace, locks, header, functions, context, call)?;
+    if let Some(effects) = &mut reply.dry_run {
+        (effects.reads, effects.more_reads) = trace.into_reads();
+    }
+    Ok(reply)
 }
 
 /// A view that records the keys read through it.

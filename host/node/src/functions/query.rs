@@ -6,8 +6,9 @@
 //! Out of scope: ranges and keys on other shards (`cross_shard_query.rs`).
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use aspen_core::apply::Context;
+use aspen_core::apply::{self, Context};
 use aspen_core::entry::{Outcome, QueryReply};
 use aspen_core::function::{Call, Functions};
 use aspen_core::ids::{Caller, Owner, ProfileId, ShardId, Timestamp};
@@ -25,8 +26,9 @@ use crate::access::Sender;
 use crate::cross_shard::wait_for;
 use crate::functions::cross_shard_query::query_cross_shard;
 use crate::functions::dependencies::{Dependencies, Tracker};
-use crate::functions::runner::{FunctionRunner, Reporter, run_in_background};
-use crate::limits::LOCKED_WAIT;
+use crate::functions::runner::{FunctionRunner, Reporter, run_admitted, run_in_background};
+use crate::functions::scheduler::Scheduler;
+use crate::limits::{BATCHED_CALL_MAX, LOCKED_WAIT, LOG_WORK};
 use crate::reads::{historical, reserve_view};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_leader, local_replica};
@@ -46,7 +48,60 @@ pub async fn query(
         return respond(Box::pin(ran).await?.0, dry_run);
     }
     let functions = runner.node.functions().clone();
-    respond(run_query(runner, functions, from, shard, call, consistency).await?, dry_run)
+    respond(run_query(runner, functions, from, shard, call, consistency, dry_run).await?, dry_run)
+}
+
+/// Runs linearizable queries in sequence, with one read index and one view. Defers those that are
+/// not known to be short, and all of them if the shard holds cross-shard locks.
+pub async fn query_batch(
+    runner: &FunctionRunner,
+    sender: &Sender<'_>,
+    shard: ShardId,
+    calls: Vec<Call>,
+) -> Result<Vec<Result<QueryReply, ErrorReply>>, ErrorReply> {
+    let node = &runner.node;
+    let owner = sender.owner();
+    let arrived = Instant::now();
+    let replica = local_replica(node, shard)?;
+    let mut replies = Vec::from_iter(calls.iter().map(|_| Err(ErrorReply::Deferred)));
+    let short = calls.into_iter().enumerate().filter_map(|(at, call)| {
+        let estimate = runner.scheduler.estimate(owner, &call);
+        (estimate.cost <= BATCHED_CALL_MAX).then_some(((at, call), estimate))
+    });
+    let (calls, estimates): (Vec<_>, Vec<_>) = short.unzip();
+    if calls.is_empty() {
+        return Ok(replies);
+    }
+    replica.ready(Consistency::Linearizable).await?;
+    let time = replica.now();
+    let run = |(at, call)| (at, QueryRun::new(node, sender.origin.id, shard, time, call));
+    let runs: Vec<_> = calls.into_iter().map(run).collect();
+    let reporter = Reporter::new(node.functions().clone(), None);
+    let reader = replica.reader.clone();
+    let work = move |scheduler: &Scheduler| {
+        reader.read(|view, header| {
+            let none = Locks::default();
+            let mut done = Vec::with_capacity(runs.len());
+            let mut spent = Duration::ZERO;
+            for (at, run) in runs {
+                if header.prepared > 0 || spent > LOG_WORK {
+                    break;
+                }
+                let query = |functions: &dyn Functions| run.on(functions, view, &none, header);
+                let (reply, measured) = reporter.measure(scheduler, owner, &run.call, query);
+                spent += measured.took;
+                done.push((at, run.call.function, reply?, measured));
+            }
+            Ok(done)
+        })
+    };
+    let done = run_admitted(runner, owner, &estimates, work).await?.map_err(failed)?;
+    let latency = arrived.elapsed();
+    for (at, function, reply, measured) in done {
+        measured.record_query(&replica, &function, latency);
+        replies[at] = respond(reply, false);
+    }
+    Ok(replies)
 }
 
 /// Runs a query and reports what its result depends on. The reply must pass through [`response`].
@@ -59,7 +114,7 @@ pub async fn query_tracked(
         return query_cross_shard(runner, Caller::new(*from.as_bytes()), shard, &call, None).await;
     }
     let tracker = Arc::new(Tracker::new(runner.node.functions().clone()));
-    let reply = run_query(runner, tracker.clone(), from, shard, call, consistency).await?;
+    let reply = run_query(runner, tracker.clone(), from, shard, call, consistency, false).await?;
     Ok((reply, tracker.take()))
 }
 
@@ -82,6 +137,7 @@ pub async fn query_historical(
     let replica = local_leader(node, shard)?;
     let view = historical(node, &replica, KeyRange::all(), at).await?;
     let run = QueryRun::new(node, sender.origin.id, shard, view.header().clock, call);
+    let run = QueryRun { dry_run, ..run };
     respond(run.on_view(runner, &replica, view, Locks::default()).await?, dry_run)
 }
 
@@ -93,13 +149,18 @@ async fn run_query(
     shard: ShardId,
     call: Call,
     consistency: Consistency,
+    dry_run: bool,
 ) -> Result<QueryReply, ErrorReply> {
     let node = &runner.node;
     let replica = local_replica(node, shard)?;
     let arrived = Instant::now();
     replica.ready(consistency).await?;
-    let run =
-        QueryRun { functions, arrived, ..QueryRun::new(node, from, shard, replica.now(), call) };
+    let run = QueryRun {
+        functions,
+        dry_run,
+        arrived,
+        ..QueryRun::new(node, from, shard, replica.now(), call)
+    };
     let until = Instant::now() + LOCKED_WAIT;
     loop {
         let queried = match run.without_locks(runner, &replica).await? {
@@ -120,6 +181,7 @@ struct QueryRun {
     functions: Arc<dyn Functions>,
     context: Context,
     call: Call,
+    dry_run: bool,
     arrived: Instant,
 }
 
@@ -139,7 +201,13 @@ impl QueryRun {
             profile,
             quantum: None,
         };
-        QueryRun { functions: node.functions().clone(), context, call, arrived: Instant::now() }
+        QueryRun {
+            functions: node.functions().clone(),
+            context,
+            call,
+            dry_run: false,
+            arrived: Instant::now(),
+        }
     }
 
     /// Runs the function on the latest state. Returns `None` if the shard holds cross-shard locks.
@@ -227,7 +295,8 @@ impl QueryRun {
         let time = header.clock.max(self.context.time);
         let context =
             Context { time, profile: header.profile, router: header.router, ..self.context };
-        aspen_core::apply::query(view, locks, &header, functions, &context, &self.call)
+        let run = if self.dry_run { apply::dry_run } else { apply::query };
+        run(view, locks, &header, functions, &context, &self.call)
     }
 }
 

@@ -69,7 +69,7 @@ pub async fn replay_call(
         let run = |call: &Call| {
             view.read(|view, header| {
                 let none = Locks::default();
-                aspen_core::apply::query(view, &none, &header, functions, &context, call)
+                aspen_core::apply::dry_run(view, &none, &header, functions, &context, call)
             })
         };
         run(&was).and_then(|was| Ok((was, run(&now)?)))

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use aspen_core::function::{
     Call, CallEndKind, CallInput, CallReport, CallResult, Functions, Manifest,
 };
-use aspen_core::ids::{Caller, ComponentHash, Fuel, ProfileId};
+use aspen_core::ids::{Caller, ComponentHash, Fuel, Owner, ProfileId};
 use aspen_core::sync::Mutex;
 use aspen_core::view::{HostError, View};
 use aspen_net::PeerId;
@@ -19,7 +19,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::access::AccessControl;
-use crate::functions::scheduler::{Executor, Scheduler};
+use crate::functions::scheduler::{Estimate, Executor, Scheduler};
 use crate::functions::seeds::Seeds;
 use crate::replica::Replica;
 use crate::replication::LocalNode;
@@ -55,23 +55,29 @@ pub async fn run_in_background<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&dyn Functions) -> T + Send + 'static,
 ) -> Result<(T, Measured), ErrorReply> {
+    let owner = runner.access.grants.owner(PeerId::from_bytes(*caller.as_bytes()));
+    let estimate = runner.scheduler.estimate(owner, call);
+    let call = call.clone();
+    let job = move |scheduler: &Scheduler| reporter.measure(scheduler, owner, &call, work);
+    run_admitted(runner, owner, &[estimate], job).await
+}
+
+/// Like [`run_in_background`], for several calls. `work` must [measure](Reporter::measure) each.
+pub async fn run_admitted<T: Send + 'static>(
+    runner: &FunctionRunner,
+    owner: Owner,
+    calls: &[Estimate],
+    work: impl FnOnce(&Scheduler) -> T + Send + 'static,
+) -> Result<T, ErrorReply> {
     let failed = |reason: String| ErrorReply::Failed { reason };
     let scheduler = runner.scheduler.clone();
-    let owner = runner.access.grants.owner(PeerId::from_bytes(*caller.as_bytes()));
-    let estimate = scheduler.estimate(owner, call);
-    let permit = scheduler.admit(owner, Executor::Background, &[estimate]).await?;
-    let call = call.clone();
+    let permit = scheduler.admit(owner, Executor::Background, calls).await?;
     let (sender, done) = oneshot::channel();
     let job = async move {
-        let started = Instant::now();
-        let result = work(&reporter);
-        let report = reporter.report.lock().take();
-        let took = started.elapsed();
-        let run = CallRun { call: &call, quantum: None, took, report: report.as_ref() };
-        scheduler.record_run(owner, Executor::Background, run);
+        let result = work(&scheduler);
         drop(permit);
         // The receiver may have been dropped.
-        drop(sender.send((result, Measured { report, took })));
+        drop(sender.send(result));
     };
     let worker = Pool::Background.spawn(job);
     let worker = worker.map_err(|error| failed(format!("cannot start a thread: {error}")))?;
@@ -94,6 +100,23 @@ impl Reporter {
     /// Wraps a runtime. `fuel_limit` applies to calls that have no limit from an alias.
     pub fn new(functions: Arc<dyn Functions>, fuel_limit: Option<Fuel>) -> Self {
         Self { functions, fuel_limit, report: Mutex::default() }
+    }
+
+    /// Runs `work`, which executes `call`, and reports its cost to the scheduler.
+    pub fn measure<T>(
+        &self,
+        scheduler: &Scheduler,
+        owner: Owner,
+        call: &Call,
+        work: impl FnOnce(&dyn Functions) -> T,
+    ) -> (T, Measured) {
+        let started = Instant::now();
+        let result = work(self);
+        let report = self.report.lock().take();
+        let took = started.elapsed();
+        let run = CallRun { call, quantum: None, took, report: report.as_ref() };
+        scheduler.record_run(owner, Executor::Background, run);
+        (result, Measured { report, took })
     }
 }
 

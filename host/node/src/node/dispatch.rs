@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use aspen_net::SharedPool;
-use aspen_protocol::{ErrorReply, Incoming, NodeMetrics, Request, Response, TypedRequest, request};
+use aspen_protocol::{
+    ErrorReply, Incoming, NodeMetrics, Query, Request, Response, TypedRequest, request,
+};
 use bytes::Bytes;
 
 use crate::access::{AccessControl, Sender, audit, budgets};
 use crate::cross_shard::{Attempts, transact};
-use crate::functions::{FunctionRunner, call_cross_shard, query_historical};
+use crate::functions::{FunctionRunner, call_cross_shard, query_batch, query_historical};
 use crate::live::LiveQueries;
 use crate::monitoring::{RequestRecorder, Waits};
 use crate::reads::WatchLag;
@@ -57,7 +59,7 @@ pub async fn dispatch(
     ) -> Vec<Result<Response, ErrorReply>> {
         replies.into_iter().map(|reply| reply.map(R::response)).collect()
     }
-    // The decoder has verified that a batch holds only gets, only writes, or one other request.
+    // The decoder has verified that a batch holds gets, queries, writes, or one other request.
     Ok(match requests[0] {
         Request::Write { shard, .. } => responses::<request::Write>(
             writes::write(&features.runner, sender, (shard, requests), may_wait, waits).await?,
@@ -68,12 +70,16 @@ pub async fn dispatch(
             let gets = requests.into_iter().filter_map(get).collect();
             responses::<request::Get>(reads::get_batch(&features.node, gets, may_wait).await?)
         }
+        Request::Query(Query { shard, .. }) if !may_wait => {
+            let call = |it| if let Request::Query(it) = it { Some(it.call) } else { None };
+            let calls = requests.into_iter().filter_map(call).collect();
+            responses::<Query>(Box::pin(query_batch(&features.runner, sender, shard, calls)).await?)
+        }
         _ => vec![Box::pin(dispatch_one(features, sender, requests.swap_remove(0).into())).await],
     })
 }
 
-/// Executes a request that is never batched. Large futures are boxed to keep this function's future
-/// small.
+/// Executes a request on its own. Large futures are boxed to keep this function's future small.
 async fn dispatch_one(
     features: &Features,
     sender: &Sender<'_>,
