@@ -1,6 +1,6 @@
 //! Deterministic randomness derived from the log entry's seed, identical on every replica.
 //!
-//! Guarantees different bytes for each draw and each call: every entry has its own seed, and its
+//! Guarantees different bytes for each draw and each call: every call has its own seed, and its
 //! timestamp is mixed in. `rand`, `uuid` and other users of `getrandom` work in functions, because
 //! `aspen build` detects that crate and routes it to [`fill`]. In native tests, `getrandom` uses
 //! the operating system instead. Out of scope: secrets, since anyone who can read the log can

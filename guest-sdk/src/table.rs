@@ -47,6 +47,7 @@
 //! | `#[count(name = a)]`, `#[sum(name = a, of = b)]` | totals per group; `= a` may be omitted |
 //! | `#[index(name = a, global)]` | partitions any of these by `a` instead of by the tag |
 //! | `#[column(default = 0)]` | on a field: its value in rows that were written without it |
+//! | `#[column(default = [Rights::READ])]` | the same for WIT flags |
 //! | `#[column(precision = 12, scale = 2)]` | on a `Decimal`: its digits (at most 18) and places |
 //! | `#[column(renamed_from = "old")]` | on a field: its name in earlier releases |
 //!

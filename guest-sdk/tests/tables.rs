@@ -322,6 +322,20 @@ fn records_of_hand_written_wit_are_stored_as_exact_types() {
 }
 
 #[test]
+fn flags_have_a_default() {
+    #[derive(Table)]
+    #[table(tag = id)]
+    struct User {
+        id: u8,
+        #[column(default = [Rights::GRANT_ALL])]
+        rights: Rights,
+    }
+
+    let schema = Schema::parse(&User::SCHEMA.to_array::<{ User::SCHEMA.size() }>()).unwrap();
+    assert_eq!(schema.fields[1].default, Some(json!(["grant-all"])));
+}
+
+#[test]
 fn bound_in_a_leap_second_is_before_the_next_day() {
     #[derive(Table)]
     #[table(tag = log, key = time)]

@@ -259,7 +259,10 @@ fn literal(expression: &Expr) -> Result<String> {
         Expr::Path(it) if it.path.segments.len() > 1 => {
             it.path.segments.last().map(|it| quoted(&it.ident.to_string().to_kebab_case()))
         }
-        Expr::Array(it) if it.elems.is_empty() => Some("[]".into()),
+        Expr::Array(it) => Some(format!(
+            "[{}]",
+            it.elems.iter().map(literal).collect::<Result<Vec<_>>>()?.join(",")
+        )),
         Expr::Block(it) if it.block.stmts.is_empty() => Some("{}".into()),
         _ => None,
     };

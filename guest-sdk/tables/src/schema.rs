@@ -189,9 +189,10 @@ impl Field {
         self.ty.validate(TYPE_DEPTH_MAX)?;
         let Some(default) = &self.default else { return Ok(()) };
         let text = default.to_string();
+        let is_flags = matches!(self.ty.required(), Type::Flags(_));
+        let is_container = (default.is_array() && !is_flags) || default.is_object();
         require!(
-            text.len()
-                <= if default.is_array() || default.is_object() { 2 } else { DEFAULT_BYTES_MAX },
+            text.len() <= if is_container { 2 } else { DEFAULT_BYTES_MAX },
             "a default must be a scalar of at most {DEFAULT_BYTES_MAX} bytes, or empty"
         );
         self.ty.parse_json(default).map(drop).map_err(|error| error.within("default"))

@@ -20,8 +20,9 @@ pub struct Options {
     /// Opening a session, fetching a function's routing and binding an idempotency key are separate
     /// requests, so one operation can take several timeouts.
     ///
-    /// A client has at most 1,024 writes in flight per shard, counted from the oldest unfinished
-    /// one. Further writes wait (backpressure), and their timeout starts when they are sent.
+    /// A client has a window of 1,024 writes per shard, counted from the oldest unfinished one,
+    /// and a second one for each function and for plain writes. Further writes wait (backpressure),
+    /// and their timeout starts when they are sent.
     pub timeout: Duration,
     /// Timeout of the first attempt at one node. The default is 5 s. The timeout doubles after each
     /// attempt that times out. An upload, which is compiled first, gets at least 45 s. A request

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::apply::{self, Context};
+use aspen_core::codec::encoded_len;
 use aspen_core::entry::{Outcome, QueryReply};
 use aspen_core::function::{Call, Functions};
 use aspen_core::ids::{Caller, Owner, ProfileId, ShardId, Timestamp};
@@ -28,7 +29,7 @@ use crate::functions::cross_shard_query::query_cross_shard;
 use crate::functions::dependencies::{Dependencies, Tracker};
 use crate::functions::runner::{FunctionRunner, Reporter, run_admitted, run_in_background};
 use crate::functions::scheduler::Scheduler;
-use crate::limits::{BATCHED_CALL_MAX, LOCKED_WAIT, LOG_WORK};
+use crate::limits::{BATCH_READ_BYTES, BATCHED_CALL_MAX, LOCKED_WAIT, LOG_WORK};
 use crate::reads::{historical, reserve_view};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_leader, local_replica};
@@ -69,7 +70,7 @@ pub async fn query_batch(
         (estimate.cost <= BATCHED_CALL_MAX).then_some(((at, call), estimate))
     });
     let (calls, estimates): (Vec<_>, Vec<_>) = short.unzip();
-    if calls.is_empty() {
+    if calls.is_empty() || replica.reader.status().header.prepared > 0 {
         return Ok(replies);
     }
     replica.ready(Consistency::Linearizable).await?;
@@ -83,14 +84,17 @@ pub async fn query_batch(
             let none = Locks::default();
             let mut done = Vec::with_capacity(runs.len());
             let mut spent = Duration::ZERO;
+            let mut bytes = 0;
             for (at, run) in runs {
-                if header.prepared > 0 || spent > LOG_WORK {
+                if header.prepared > 0 || spent > LOG_WORK || bytes > BATCH_READ_BYTES {
                     break;
                 }
                 let query = |functions: &dyn Functions| run.on(functions, view, &none, header);
                 let (reply, measured) = reporter.measure(scheduler, owner, &run.call, query);
                 spent += measured.took;
-                done.push((at, run.call.function, reply?, measured));
+                let reply = respond(reply?, false);
+                bytes += encoded_len(&reply);
+                done.push((at, run.call.function, reply, measured));
             }
             Ok(done)
         })
@@ -99,7 +103,7 @@ pub async fn query_batch(
     let latency = arrived.elapsed();
     for (at, function, reply, measured) in done {
         measured.record_query(&replica, &function, latency);
-        replies[at] = respond(reply, false);
+        replies[at] = reply;
     }
     Ok(replies)
 }

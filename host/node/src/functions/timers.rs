@@ -274,9 +274,10 @@ async fn fire(
     }
     let outcomes = replica.propose_batched(&entries, Some(Box::new(permits))).await.ok()?;
     let units = |outcome: &Bytes| decode(outcome).map_or(0, |it| cost::of_outcome(&it));
-    // True after a timer that held up the rest of an ordered batch.
+    // A batch ends at a timer that held up the rest. At most one timer is repeated, because the
+    // author's access and budget are checked only for the first attempt.
     let mut is_stopped = false;
-    for (mut run, mut outcome) in runs.into_iter().zip(outcomes) {
+    'runs: for (mut run, mut outcome) in runs.into_iter().zip(outcomes) {
         if is_stopped {
             if is_preempted(&outcome) {
                 run.payers.meters().for_each(|meter| meter.refund(1));
@@ -284,9 +285,9 @@ async fn fire(
             run.payers.charge(units(&outcome));
             continue;
         }
-        is_stopped = !last.met_lock && (is_preempted(&outcome) || locked_by(&outcome).is_some());
+        is_stopped = is_preempted(&outcome) || (!last.met_lock && locked_by(&outcome).is_some());
         while is_preempted(&outcome) {
-            let Some(again) = repeat(runner, replica, &mut run).await else { return Some(next) };
+            let Some(again) = repeat(runner, replica, &mut run).await else { continue 'runs };
             outcome = again;
         }
         run.payers.charge(units(&outcome));

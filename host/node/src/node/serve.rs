@@ -294,7 +294,7 @@ impl<'a> Batch<'a> {
         let time = replica.map_or(Timestamp::default(), |replica| replica.reader.entry_time());
         let mut encoded = batch::begin(time, node.router().layout());
         let mut results = results.map(Vec::into_iter);
-        for slot in &slots {
+        for (at, slot) in slots.iter().enumerate() {
             let result = match (&slot.admitted, &mut results) {
                 (Err(error), _) => Err(error.clone()),
                 (_, Err(error)) => Err(error.clone()),
@@ -310,6 +310,15 @@ impl<'a> Batch<'a> {
                 let units = cost::after(&response, encoded.len() - start);
                 client.account.meter.charge(units);
                 slot.admitted.iter().flatten().for_each(|meter| meter.charge(units));
+                // A deferred read pays the unit for a request when it is sent again.
+                if at > 0
+                    && !self.is_mutation
+                    && matches!(response, Response::Error(ErrorReply::Deferred))
+                    && let Ok(prefixes) = &slot.admitted
+                {
+                    client.account.meter.refund(1);
+                    prefixes.iter().for_each(|meter| meter.refund(1));
+                }
             }
         }
         let Some(tenant) = self.sender.client.filter(|it| !it.owner.is_admin()) else {
