@@ -5,8 +5,8 @@
 
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) use crate::testing::host::{
-    caller, cancel_timer, delete, draw, exists, expire, get, get_many, log, principal, put,
-    revision, roles, scan, seed, set_timer, time_ms,
+    caller, cancel_timer, delete, draw, exists, expire, get, get_many, get_value, log, principal,
+    put, revision, roles, scan, seed, set_timer, time_ms,
 };
 
 #[cfg(not(target_arch = "wasm32"))]
@@ -29,7 +29,7 @@ mod wasm {
     pub(crate) use self::aspen::function::context::{
         caller, log, principal, revision, roles, seed, time_ms,
     };
-    pub(crate) use self::aspen::function::store::{delete, exists, expire, put};
+    pub(crate) use self::aspen::function::store::{delete, exists, expire, get_value, put};
     pub(crate) use self::aspen::function::tables::Operation;
     pub(crate) use self::aspen::function::timers::{cancel as cancel_timer, set as set_timer};
 

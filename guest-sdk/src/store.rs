@@ -1,7 +1,7 @@
-//! Access to the keys on the shard that runs the call.
+//! Access to the keys with the call's tag or, in a cross-shard function, to any key.
 //!
 //! Guarantees that a call sees its own writes and none from later calls. A key is 1 to 1,024 bytes,
-//! a value up to 1 MiB; exceeding a limit or accessing a key on another shard aborts the call and
+//! a value up to 1 MiB; exceeding a limit or accessing any other key aborts the call and
 //! discards its writes. Typed values are records ([`put_as`]), JSON ([`put_json`]) or 8 untyped
 //! bytes ([`put_u64`]). The Python and TypeScript SDKs read and write all three.
 
@@ -16,7 +16,7 @@ use crate::{imports, value};
 
 /// Returns the value of a key, if the key exists.
 pub fn get(key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
-    get_versioned(key).map(|found| found.value)
+    imports::get_value(key.as_ref())
 }
 
 /// Returns a key's value, version and revisions, if the key exists.

@@ -181,6 +181,7 @@ fn functions_call_cost_is_deterministic() {
     let hash = ComponentHash::of(&component("bank"));
     let args = encode_vals(&["ada".into()]).unwrap();
     let input = CallInput {
+        cross_shard: false,
         component: hash,
         function: "balance",
         args: &args,

@@ -130,6 +130,7 @@ fn one(
     model.set_component(&hash, &component);
     let args = encode_vals(&attack.args.map_or(vec![], |arg| vec![arg]) as &[Val])?;
     let input = CallInput {
+        cross_shard: false,
         component: hash,
         function: "run",
         args: &args,

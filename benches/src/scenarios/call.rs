@@ -182,6 +182,7 @@ fn try_call(
     args: &Bytes,
 ) -> Result<CallResult, Failure> {
     let input = CallInput {
+        cross_shard: false,
         component,
         function,
         args,

@@ -1,7 +1,7 @@
-"""Access to the keys on the shard that runs the call.
+"""Access to the keys with the call's tag or, in a cross-shard function, to any key.
 
 A call sees its own writes and none from later calls. Keys are 1 to 1,024 bytes, and values are at
-most 1 MiB. Exceeding a limit or accessing a key on another shard aborts the call and discards its
+most 1 MiB. Exceeding a limit or accessing any other key aborts the call and discards its
 writes. Strings are encoded as UTF-8. An argument of the wrong type causes a `TypeError`.
 
 `Bytes` is `bytes`, `bytearray`, `memoryview` or `str`. Results use these dataclasses:
@@ -55,8 +55,7 @@ _written: list[bytes] = []
 
 def get(key: Bytes) -> bytes | None:
     """Returns the value of a key, if the key exists."""
-    found = get_versioned(key)
-    return None if found is None else found.value
+    return _host.get_value(to_bytes("key", key))
 
 
 def get_versioned(key: Bytes) -> Versioned | None:

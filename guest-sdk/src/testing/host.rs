@@ -67,6 +67,10 @@ pub(crate) fn get(key: &[u8]) -> Option<Versioned> {
     })
 }
 
+pub(crate) fn get_value(key: &[u8]) -> Option<Vec<u8>> {
+    get(key).map(|found| found.value)
+}
+
 pub(crate) fn get_many(keys: &[Vec<u8>]) -> Vec<Option<Versioned>> {
     assert!(keys.len() <= GET_MANY_KEYS_MAX, "get_many accepts at most {GET_MANY_KEYS_MAX} keys");
     keys.iter().map(|key| get(key)).collect()

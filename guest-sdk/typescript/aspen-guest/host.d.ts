@@ -24,6 +24,7 @@ declare module 'aspen:function/store@0.1.0' {
     more: boolean;
   }
   export function get(key: Uint8Array): Versioned | undefined;
+  export function getValue(key: Uint8Array): Uint8Array | undefined;
   export function getMany(keys: Uint8Array[]): (Versioned | undefined)[];
   export function exists(key: Uint8Array): boolean;
   export function scan(

@@ -1,7 +1,7 @@
-// Access to the keys on the shard that runs the call.
+// Access to the keys with the call's tag or, in a cross-shard function, to any key.
 //
 // A call sees its own writes and none from later calls. Keys are 1 to 1,024 bytes, and values are
-// at most 1 MiB. Exceeding a limit or accessing a key on another shard aborts the call and discards
+// at most 1 MiB. Exceeding a limit or accessing any other key aborts the call and discards
 // its writes. Strings are encoded as UTF-8. An argument of the wrong type causes a `TypeError`.
 import * as host from 'aspen:function/store@0.1.0';
 import type { Entry, Page, Versioned } from 'aspen:function/store@0.1.0';
@@ -21,8 +21,8 @@ const written: Uint8Array[] = [];
 
 /** Returns the value of a key, if the key exists. */
 export function get(key: Bytes): Uint8Array | undefined {
-  const found = host.get(toBytes(key));
-  return found && new Uint8Array(found.value);
+  const found = host.getValue(toBytes(key));
+  return found && new Uint8Array(found);
 }
 
 /** Returns a key's value, version and revisions, if the key exists. */

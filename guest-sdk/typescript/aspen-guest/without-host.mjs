@@ -1,7 +1,7 @@
 // A bundler plugin that lets Node.js evaluate modules which import the host's functions.
 
 const HOST_FUNCTIONS = [
-  ...'get getMany exists scan put delete expire execute set cancel'.split(' '),
+  ...'get getValue getMany exists scan put delete expire execute set cancel'.split(' '),
   ...'revision timeMs seed caller principal roles log'.split(' '),
 ];
 

@@ -3,6 +3,7 @@
 //! [`Client`] methods are grouped by topic. Requests to shards are in `client/requests.rs`, and
 //! each feature has its own module. Clones share one link and its sessions.
 
+mod paths;
 pub(crate) mod requests;
 mod routes;
 pub(crate) mod idempotency;
@@ -14,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::access::is_audit_range;
-use aspen_core::entry::Fingerprint;
 use aspen_core::error_text::text_of;
 use aspen_core::ids::ShardId;
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::placement::{ShardRouter, is_table_key};
+use aspen_core::transaction::Fingerprint;
 use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Relay, Ticket, Transport};
 use tokio::time::timeout;
 

@@ -8,9 +8,9 @@ mod delete_range;
 
 use std::time::Duration;
 
-use aspen_core::entry::{Command, Fingerprint, Outcome};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, Revision, ShardId, Timestamp, Version};
-use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};
+use aspen_core::transaction::{Expiry, Fingerprint, Operation, OperationResult, Transact, WriteOp};
 use aspen_protocol::Request;
 use bytes::Bytes;
 

@@ -27,8 +27,8 @@ mod uploads;
 mod timers;
 mod jobs;
 mod prepare;
-mod decide;
 mod idempotency;
+mod decide;
 mod restore;
 mod query;
 
@@ -93,18 +93,23 @@ pub fn apply<S: State>(
     let seed = entry.seed;
     let caller = entry.caller;
     let owner = entry.tenant.as_ref().map_or(Owner::ADMIN, |tenant| tenant.owner);
-    let context =
-        Context { shard, router, time, seed, caller, owner, profile, quantum: entry.quantum };
+    let context = Context {
+        shard,
+        router,
+        time,
+        seed,
+        caller,
+        owner,
+        profile,
+        quantum: entry.quantum,
+        priority: entry.stamp,
+    };
     let is_new = known == RequestStatus::New;
     let effect = match known {
         RequestStatus::Repeat(_) if is_injected(Bug::ForgetSessions) => {
             run(state, functions, &context, entry)?
         }
         RequestStatus::Repeat(outcome) => {
-            if let Command::Decide(decide) = &entry.command {
-                // Another attempt at the same request completed first.
-                decide::abandon(state, &context, &decide.txn);
-            }
             return Ok(AppliedEntry { outcome, called: None });
         }
         RequestStatus::Expired => Refusal::SequenceExpired.into(),
@@ -112,7 +117,6 @@ pub fn apply<S: State>(
         RequestStatus::New => run(state, functions, &context, entry)?,
     };
     let is_final = match entry.command {
-        Command::Prepare(_) => false,
         // Record even a transient outcome, unless the session is closed or the client has
         // acknowledged the request.
         Command::Conclude(_) => is_new,
@@ -173,6 +177,7 @@ fn run<S: State>(
         // These commands have already taken effect or are handled by the replica.
         Command::Verify | Command::Resume { .. } | Command::Noop => Ok(Outcome::Ticked.into()),
         Command::Bind { .. } | Command::Recall => Ok(Outcome::Ticked.into()),
+        Command::Reserve(reserve) => Ok(prepare::reserve(state, context, reserve)),
         Command::Prepare(prepare) => prepare::prepare(state, context, prepare),
         Command::Decide(decide) => decide::decide(state, context, decide),
         Command::Finish(finish) => decide::finish(state, context, finish),

@@ -212,10 +212,22 @@ pub enum Bug {
     IgnoreLayout,
     /// A shard serves a read of a key that it does not own.
     ReadAnyShard,
+    /// A prepare does not validate the keys that a function read.
+    StaleCallReads,
+    /// A call does not see the writes of the earlier members of its group.
+    NoOverlay,
+    /// A member of a group commits although a member whose writes it read does not.
+    IgnoreDependencies,
+    /// A decision looks up only the first member of its group in the sessions.
+    UncheckedMembers,
+    /// A cross-shard call stays optimistic, however often it conflicts.
+    NeverReserve,
+    /// A blocked single-shard write loses its place in the queue on every retry.
+    OvertakeWaiters,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 95] = [
+    pub const ALL: [Bug; 101] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -311,6 +323,12 @@ impl Bug {
         Bug::KeepDeadReplica,
         Bug::IgnoreLayout,
         Bug::ReadAnyShard,
+        Bug::StaleCallReads,
+        Bug::NoOverlay,
+        Bug::IgnoreDependencies,
+        Bug::UncheckedMembers,
+        Bug::NeverReserve,
+        Bug::OvertakeWaiters,
     ];
 
     /// Returns the name that the simulation's options use.

@@ -70,7 +70,7 @@ pub enum Cause {
     /// Lease or TTL expiry.
     Expiry,
     /// A cross-shard transaction or call. Its change sets have the same id on all shards.
-    CrossShard { txn: TxnId },
+    CrossShard { txn: TxnId, caller: Caller, function: Option<(ComponentHash, String)> },
     /// A function call, with everything needed to replay it.
     CallWithArguments {
         caller: Caller,

@@ -1,13 +1,24 @@
-//! The message flow of a cross-shard transaction.
+//! The coordinator's side of cross-shard transactions and calls.
 //!
-//! [`ReadAhead`] discovers a function's reads, [`Split`] partitions a transaction by shard, and
-//! [`Coordinator`] drives two-phase commit. All are pure state machines. Out of scope: sending
-//! messages and awaiting responses (`aspen-node`).
+//! ```text
+//! Source -> ReadCache -> GroupView -> CrossShardCall::run -> Member -> Group -> Coordinator
+//!                           ^------------- the writes of earlier members ---'
+//! ```
+//!
+//! A call reads without locks, and its reads are validated when it is prepared. [`Split`]
+//! partitions a transaction by shard, and [`Coordinator`] drives two-phase commit for a [`Group`].
+//! Out of scope: sending messages, waiting and retrying (`aspen-node`).
 
+mod read_cache;
 mod split;
+mod group;
+mod view;
+mod call;
 mod coordinator;
-mod read_ahead;
 
+pub use call::{CrossShardCall, Run};
 pub use coordinator::{Action, Coordinator, CoordinatorReply, Event};
-pub use read_ahead::{Need, ReadAhead};
+pub use group::{Group, Member};
+pub use read_cache::{Fetch, Fetched, ReadCache, Source};
 pub use split::Split;
+pub use view::{Footprint, GroupView};

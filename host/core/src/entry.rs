@@ -2,12 +2,10 @@
 //!
 //! Their encoding is frozen by `tests/golden`.
 
-mod claim;
 mod command;
 mod batch;
 mod outcome;
 
 pub use batch::{EntryBatch, EntryReader, decode_batch, entry_count};
-pub use claim::{Claim, Fingerprint};
 pub use command::{Command, Entry, RestoredPart, Upload, UploadPart};
 pub use outcome::{DryRun, Outcome, OutcomeKind, QueryReply};

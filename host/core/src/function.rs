@@ -18,4 +18,4 @@ pub use fault::{CAUSE, FUEL_CAUSE, GuestFault};
 pub use functions::{CallEnd, CallInput, CallResult, Functions, NoFunctions, Observed};
 pub use histogram::Histogram;
 pub use signature::{Field, FunctionSignature, Manifest, Type};
-pub use statistics::FunctionStatistics;
+pub use statistics::{Contention, FunctionStatistics};

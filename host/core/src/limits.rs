@@ -236,11 +236,26 @@ pub const SHARDS_MAX: u16 = 256;
 /// cores, and low enough that scans, which query every shard, remain cheap.
 pub const SHARDS_DEFAULT: u16 = 8;
 
-/// Maximum number of shards in one transaction. Each additional shard adds a vote that the commit
-/// must wait for.
-pub const TXN_SHARDS_MAX: usize = 16;
+/// Maximum number of reads by a call that may cross shards: gets, scans and scanned keys. Each is
+/// validated in apply, which then takes about as long as the longest function call.
+pub const CALL_READS_MAX: usize = 16_384;
 
-/// Maximum number of concurrent prepared transactions per shard; further prepares are rejected.
+/// Maximum total size of the keys and range bounds that such a call reads. They share a log entry
+/// with its writes.
+pub const CALL_READ_KEYS_BYTES_MAX: usize = 1 << 20;
+
+/// Maximum total size of the records that such a call reads, which its coordinator keeps in memory.
+pub const CALL_READ_BYTES_MAX: usize = 16 << 20;
+
+/// Maximum number of cross-shard transactions that commit as one group. Larger groups save little
+/// more per member, and hold their locks longer.
+pub const GROUP_MEMBERS_MAX: usize = 256;
+
+/// Maximum encoded size of a group's reads and writes, and of its results. A larger transaction
+/// commits on its own.
+pub const GROUP_BYTES_MAX: usize = 512 << 10;
+
+/// Maximum number of prepared groups and reservations per shard; further ones are rejected.
 pub const PREPARED_MAX: usize = 4096;
 
 /// Maximum total size of the keys and values in all of a shard's prepared transactions: 64 MiB of
@@ -417,3 +432,14 @@ pub const FUNCTIONS_COUNTED_MAX: usize = 256;
 /// Maximum number of state hashes that a replica computes or caches at a time. Each computation
 /// holds a view open, so at the limit a new request evicts the oldest hash.
 pub const VERIFICATIONS_MAX: usize = 2;
+
+/// The size of the first page that a coordinator fetches for a function's scan: about ten small
+/// rows. Each further page is twice as large.
+pub const READ_AHEAD_BYTES: usize = 2 << 10;
+
+/// Maximum size of the records that a coordinator caches for a call or a group. It allows for one
+/// maximum-size value of read-ahead on every shard.
+pub const READ_CACHE_BYTES_MAX: usize = 320 << 20;
+
+/// Maximum number of keys for which a function's metrics count conflicts.
+pub const FUNCTION_HOT_KEYS_MAX: usize = 16;

@@ -9,15 +9,14 @@ use serde::{Deserialize, Serialize};
 use snafu::Snafu;
 
 use crate::access::share_of;
-use crate::ids::{LayoutId, LeaseId, Revision, ShardId, TxnId};
+use crate::ids::{Fuel, LayoutId, LeaseId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
     ALIASES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, JOBS_RUNNING_MAX,
     LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX,
-    PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READ_BYTES_MAX, READS_BYTES_MAX,
-    RESULTS_BYTES_MAX, TIMER_ARGS_BYTES_MAX, TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX,
-    TIMERS_BYTES_MAX, TIMERS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX, TXN_SHARDS_MAX, UPLOADS_MAX,
-    VALS_BYTES_MAX,
+    PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READS_BYTES_MAX, RESULTS_BYTES_MAX,
+    TIMER_ARGS_BYTES_MAX, TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX, TIMERS_BYTES_MAX, TIMERS_MAX,
+    TXN_BYTES_MAX, TXN_OPS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
 };
 use crate::placement::Routing;
 
@@ -145,9 +144,13 @@ pub enum Refusal {
         "shard has reached the limit of {PREPARED_MAX} cross-shard transactions in progress"
     ))]
     TooManyPrepared,
-    /// A transaction touches too many shards.
-    #[snafu(display("transaction spans {shards} shards; the limit is {TXN_SHARDS_MAX}"))]
-    TooManyShards { shards: u64 },
+    /// A call in apply needs another shard, or a call on a coordinator needs to run in apply. The
+    /// run had no effect, and the client sends the call to the other path.
+    #[snafu(display("the call accesses another shard, so it cannot run on this one alone"))]
+    WrongPath {
+        /// The fuel that the run used.
+        fuel: Fuel,
+    },
     /// A cross-shard transaction uses a lease, but leases are local to a shard. TTLs are allowed.
     #[snafu(display("cross-shard transactions cannot use leases"))]
     LeaseAcrossShards,
@@ -189,9 +192,6 @@ pub enum Refusal {
     /// The shard has reached its limit on quotas.
     #[snafu(display("shard has reached the limit of {QUOTAS_MAX} quotas"))]
     TooManyQuotas,
-    /// The keys and values that a cross-shard call reads are too large.
-    #[snafu(display("cross-shard call read {bytes} bytes; the limit is {READ_BYTES_MAX}"))]
-    CallReadsTooLarge { bytes: u64 },
     /// Another principal granted the lease.
     #[snafu(display("access denied: lease {lease} belongs to another principal"))]
     LeaseNotOwned { lease: LeaseId },
@@ -230,10 +230,7 @@ pub enum Refusal {
     ))]
     TooManyIdempotencyKeys,
     /// The call contradicts the function's declaration, from which the client can route it again.
-    #[snafu(display(
-        "the call does not match the function's declared {}: omit the routing key",
-        if routing.cross_shard { "cross-shard routing" } else { "tag" }
-    ))]
+    #[snafu(display("the call does not match the function's declared tag: omit the routing key"))]
     Misrouted { routing: Box<Routing> },
     /// A timer's name is too long or reserved.
     #[snafu(display("a timer's name must be a valid key of at most {TIMER_NAME_BYTES_MAX} bytes"))]
@@ -320,7 +317,7 @@ impl Refusal {
         let of_session = matches!(self, Self::SessionUnknown | Self::SequenceExpired);
         of_session
             || matches!(self, Self::Locked { .. } | Self::AttemptOver | Self::TooManyPrepared)
-            || matches!(self, Self::ComponentChanged | Self::Preempted)
+            || matches!(self, Self::ComponentChanged | Self::Preempted | Self::WrongPath { .. })
     }
 }
 

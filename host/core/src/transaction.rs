@@ -10,8 +10,10 @@ mod transact;
 mod conflict;
 mod write_command;
 mod builder;
+mod claim;
 
 pub use builder::{BuildError, TransactionBuilder};
+pub use claim::{Claim, Fingerprint};
 pub use conflict::{Actual, ConflictError, Conflicts};
 pub use operation::{Expiry, Operation, OperationResult, WriteOp, got_bytes};
 pub use read_set::{Compare, Expectation, Read, Relation, check_read_set, read_keys};

@@ -49,11 +49,13 @@
 //! later prepare gets a later commit time. (Using only the highest vote timestamp is not enough: a
 //! coordinator with a fast clock could decide at time 9 on a transaction that commits at time 5.)
 //!
-//! Transactions never wait while holding locks, so they cannot deadlock. An attempt that encounters
-//! a lock releases its own locks, waits for the holder to finish, and retries with randomized
-//! backoff. The node retries blocked calls, single-shard transactions and reads as soon as the lock
-//! is released. Lease expiration is deferred while the lease's keys are locked. When nothing is
-//! locked, the overhead for a single-shard operation is one comparison with zero.
+//! An attempt commits a *group* of transactions (`cross_shard/group.rs`). Shards vote on each member,
+//! and the decision says which members commit.
+//!
+//! A prepared attempt never waits. Under contention, an attempt first *reserves* its keys, and waits
+//! for older reservations before it reads (`two_phase/locks.rs`). Reservations only ensure progress:
+//! a prepare validates every read regardless. Lease expiration is deferred while the lease's keys
+//! are locked. When nothing is locked, a single-shard operation pays one comparison with zero.
 //!
 //! Out of scope: message sequencing (`cross_shard/coordinator.rs`), applying each step
 //! (`apply/prepare.rs`, `apply/decide.rs`), and driving and sweeping (`aspen-node`).
@@ -61,8 +63,12 @@
 //! Gray, "Notes on Data Base Operating Systems", 1978; for presumed abort, Mohan, Lindsay and
 //! Obermarck, "Transaction Management in the R* Distributed Database Management System", 1986.
 
+mod lock_set;
+mod prepare;
 mod decision;
 mod locks;
 
-pub use decision::{Branch, CommitReply, Decide, Decision, Finish, FunctionRun, Prepare, Vote};
-pub use locks::{LockChange, Locks, PendingPrepare};
+pub use decision::{Branch, CommitReply, Decide, Decision, Finish, FunctionRun, Requester};
+pub use lock_set::LockSet;
+pub use locks::{LockChange, Locks, PendingPrepare, Stage};
+pub use prepare::{Part, PartVote, Prepare, RangeDigest, Reserve, Vote};

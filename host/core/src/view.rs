@@ -2,7 +2,7 @@
 //!
 //! Some implementations are data sources: the SQLite file and its memtables (`aspen-store`),
 //! in-memory maps ([`crate::state::Model`]), and a function's reads
-//! ([`crate::cross_shard::ReadAhead`]). The others wrap a view to record or check reads: for
+//! ([`crate::cross_shard::GroupView`]). The others wrap a view to record or check reads: for
 //! queries ([`crate::apply::ReadTrace`]), locks (`apply/guard.rs`) and call scopes
 //! (`apply/scope.rs`).
 //!

@@ -11,6 +11,7 @@
 
 use aspen_core::function::{CallEnd, CallInput, CallResult, GuestFault, Type};
 use aspen_core::ids::Fuel;
+use aspen_core::refusal::Refusal;
 use aspen_core::val::{Val, encode_vals};
 use aspen_core::view::{HostError, View};
 use bytes::Bytes;
@@ -69,11 +70,14 @@ pub(crate) fn run(
     let memory_bytes = FREE_MEMORY_BYTES;
     let mut call =
         Call { store, kept, may_reuse, function, fuel, limit, memory_bytes, is_started: false };
-    match call.run(component, args, input.args.len()) {
+    match call.run(component, args, input) {
         Ok(end) => {
             let result = call.finish(end, None)?;
             slot.idle = call.reset();
             Ok(result)
+        }
+        Err(error) if matches!(error.downcast_ref(), Some(CallStop::WrongPath)) => {
+            call.finish(CallEnd::Refused(Refusal::WrongPath { fuel: Fuel::default() }), None)
         }
         Err(error) => {
             let state = call.state();
@@ -108,11 +112,14 @@ impl Call<'_> {
         &mut self,
         component: &ReadyComponent,
         args: &Arguments,
-        args_bytes: usize,
+        input: &CallInput<'_>,
     ) -> wasmtime::Result<CallEnd> {
         // Set fuel before instantiating, because start functions and data segments consume it.
         self.store.set_fuel(self.fuel)?;
-        self.charge(BYTE_FUEL * args_bytes as u64)?;
+        if input.cross_shard || self.function.signature.routing.cross_shard {
+            self.store.data_mut().allow_cross_shard()?;
+        }
+        self.charge(BYTE_FUEL * input.args.len() as u64)?;
         if let Arguments::Typed(_, fuel) = args {
             self.charge(*fuel)?;
         }
@@ -123,6 +130,7 @@ impl Call<'_> {
             Arguments::Raw(bytes) => self.run_raw(&instance, bytes),
             Arguments::Typed(vals, _) => self.run_typed(&instance, vals),
         }?;
+        self.store.data().check_reads()?;
         self.charge_memory()?;
         if let CallEnd::Returned(bytes) | CallEnd::Aborted(bytes) = &end {
             self.charge(BYTE_FUEL * bytes.len() as u64)?;
@@ -242,17 +250,18 @@ impl Call<'_> {
         let writes = data.overlay.take_writes();
         let log = std::mem::take(&mut data.log);
         let is_forbidden = self.function.signature.routing.read_only && !writes.is_empty();
+        let wrong_path = CallEnd::Refused(Refusal::WrongPath { fuel: Fuel::new(self.fuel - left) });
         let end = match end {
+            CallEnd::Refused(_) => wrong_path,
+            _ if data.needs_apply && !data.observed.cross_shard => wrong_path,
             CallEnd::Returned(_) if is_forbidden => CallEnd::Faulted(GuestFault::ReadOnly),
             end => end,
         };
         let is_returned = matches!(end, CallEnd::Returned(_));
         let fuel = match &end {
-            // Only a host call raises these, so the counter is exact. They are routine, and the
+            // Only a host call raises this, so the counter is exact. It is routine, and the
             // full limit would exhaust the caller's budget.
-            CallEnd::Faulted(GuestFault::GlobalIndex | GuestFault::SchemaChanging) => {
-                self.fuel - left
-            }
+            CallEnd::Faulted(GuestFault::SchemaChanging) => self.fuel - left,
             // The fuel counter is stale after a trap, so charge the full fuel limit.
             CallEnd::Faulted(_) => self.limit,
             _ => self.fuel - left,

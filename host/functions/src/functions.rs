@@ -4,8 +4,8 @@
 //! unknown ones. Out of scope: aliases, sessions and committing writes (`apply`). `call.rs` runs
 //! calls, and `compile.rs` prepares components.
 
-use aspen_core::function::{CallEnd, CallInput, CallResult, Functions, Manifest};
-use aspen_core::ids::{ComponentHash, Fuel, ProfileId};
+use aspen_core::function::{CallInput, CallResult, Functions, Manifest};
+use aspen_core::ids::{ComponentHash, ProfileId};
 use aspen_core::refusal::Refusal;
 use aspen_core::view::{HostError, View};
 use bytes::Bytes;
@@ -89,6 +89,11 @@ impl WasmFunctions {
         self.cache.peek(hash).map(|ready| ready.is_some())
     }
 
+    /// Returns true unless a component is loaded and small.
+    pub fn may_be_large(&self, hash: &ComponentHash) -> bool {
+        self.cache.peek(hash).flatten().is_none_or(|ready| ready.class == Class::Large)
+    }
+
     /// Returns the number of calls that have run on a reused instance.
     pub fn reused_instances(&self) -> u64 {
         self.pools.iter().map(InstancePool::reused).sum()
@@ -156,13 +161,13 @@ impl Functions for WasmFunctions {
         }
         let ready =
             self.cache.get(&input.component, || view.components().component(&input.component))?;
-        let Some(ready) = ready else { return Ok(refused(Refusal::ComponentUnknown)) };
+        let Some(ready) = ready else { return Ok(CallResult::refused(Refusal::ComponentUnknown)) };
         let Some(function) = ready.functions.get(input.function) else {
-            return Ok(refused(Refusal::FunctionUnknown));
+            return Ok(CallResult::refused(Refusal::FunctionUnknown));
         };
         let args = match arguments(function, input) {
             Ok(args) => args,
-            Err(refusal) => return Ok(refused(refusal)),
+            Err(refusal) => return Ok(CallResult::refused(refusal)),
         };
         let mut slot = self.pools[ready.class as usize].take(&ready);
         let result = run(&mut slot, !self.fresh_instances, function, &args, view, input);
@@ -191,16 +196,5 @@ impl Functions for WasmFunctions {
 
     fn prepare(&self, component: &ComponentHash, bytes: &Bytes) {
         self.cache.prepare(component, bytes);
-    }
-}
-
-fn refused(refusal: Refusal) -> CallResult {
-    CallResult {
-        end: CallEnd::Refused(refusal),
-        fuel: Fuel::default(),
-        writes: vec![],
-        log: vec![],
-        cause: None,
-        observed: Default::default(),
     }
 }

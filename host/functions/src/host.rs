@@ -10,6 +10,7 @@ pub(crate) mod declared_table;
 mod growth;
 pub(crate) mod imports;
 mod overlay;
+mod read_meter;
 mod scan;
 mod tables;
 pub(crate) mod timer_call;

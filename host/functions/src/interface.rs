@@ -22,6 +22,7 @@ pub(crate) fn offered(interface: &str) -> Option<&'static [&'static str]> {
         STORE => &[
             concat!("get: func(key: list<u8>) -> option<", versioned!(), ">"),
             concat!("get-many: func(keys: list<list<u8>>) -> list<option<", versioned!(), ">>"),
+            "get-value: func(key: list<u8>) -> option<list<u8>>",
             "exists: func(key: list<u8>) -> bool",
             concat!(
                 "scan: func(start: list<u8>, end: option<list<u8>>, reverse: bool, limit: u32)",

@@ -46,6 +46,7 @@ impl Guest {
     fn call(&self, functions: &WasmFunctions, function: &str, number: u64) -> CallResult {
         let text = Val::String(number.to_string().repeat(number as usize % 50));
         let input = CallInput {
+            cross_shard: false,
             component: self.component,
             function,
             args: &encode_vals(&[Val::U64(number), text]).unwrap(),

@@ -7,17 +7,17 @@
 //! ```
 //!
 //! `aspen_core::cross_shard::Coordinator` defines the protocol; this module adds messaging, waits
-//! and retries. `transact.rs` serves a client, `driver.rs` drives one attempt, `locks.rs` waits
-//! for locks, and `sweep.rs` finds abandoned transactions.
+//! and cleanup. `driver.rs` drives one attempt, `participant.rs` serves its steps, `locks.rs` waits
+//! for locks, and `sweep.rs` finds abandoned attempts. Out of scope: forming groups (`functions`).
 
 mod attempts;
 mod driver;
 mod locks;
+mod participant;
 mod sweep;
-mod transact;
 
 pub use attempts::Attempts;
-pub use driver::Requester;
-pub use locks::{locked_by, settle, unlocked, wait_for, wait_for_writers};
+pub use driver::drive;
+pub use locks::{Waiter, locked_by, settle, unlocked, wait_for_writers};
+pub use participant::{propose, reserve};
 pub use sweep::sweep;
-pub use transact::{commit, conclude, transact};

@@ -8,23 +8,25 @@ mod components;
 mod cross_shard_call;
 mod cross_shard_query;
 mod dependencies;
+mod group_commit;
+mod group_queues;
+mod guest_threads;
 mod query;
-mod read_ahead;
 mod replay_call;
 mod runner;
 mod scheduler;
 mod seeds;
+mod shard_reads;
 mod timers;
 
 pub use compile_ahead::{check_staged, compile, compile_everywhere};
 pub use components::{
     aliases, call_log, call_logs, component_part, describe, history, statistics, switch_profile,
 };
-pub use cross_shard_call::call_cross_shard;
+pub use cross_shard_call::{call_cross_shard, transact_cross_shard};
 pub use dependencies::Dependencies;
 pub use query::{query, query_batch, query_historical, query_tracked, respond};
 pub use replay_call::replay_call;
 pub use runner::FunctionRunner;
-pub use scheduler::{Estimate, Executor, Permit, Scheduler, is_preempted};
-pub use seeds::Seeds;
+pub use scheduler::{Estimate, Executor, Permit, Scheduler};
 pub use timers::{fire_timers, timers};

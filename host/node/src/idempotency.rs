@@ -7,9 +7,9 @@
 use std::sync::{Arc, Weak};
 
 use aspen_core::apply::expired_keys;
-use aspen_core::entry::{Claim, Command, Fingerprint};
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, Owner};
-use aspen_core::transaction::Operation;
+use aspen_core::transaction::{Claim, Fingerprint, Operation};
 use aspen_protocol::Request;
 use tokio::time::{Instant, sleep_until};
 

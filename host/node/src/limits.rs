@@ -91,6 +91,56 @@ pub const LOCK_RESOLVE_DELAY: Duration = Duration::from_millis(250);
 /// How long a read or write waits for cross-shard transactions that block it.
 pub const LOCKED_WAIT: Duration = Duration::from_secs(4);
 
+/// How long a blocked write may delay the rest of its batch before it is deferred. This covers a
+/// few groups on a busy shard.
+pub const BATCH_LOCK_WAIT: Duration = Duration::from_millis(100);
+
+/// How long a reservation waits for those ahead of it. Less than [`LEADER_ATTEMPT_WAIT`].
+pub const RESERVE_WAIT: Duration = Duration::from_secs(1);
+
+/// Maximum number of times that an attempt reserves keys. Each round fixes at least one more of a
+/// function's dependent reads.
+pub const RESERVE_ROUNDS_MAX: usize = 16;
+
+/// The number of conflicts for which a transaction is retried even after [`CROSS_SHARD_WAIT`], so
+/// that a slow function gets to reserve all of its keys with its original priority.
+pub const CONFLICTS_MIN: u32 = 4;
+
+/// How long an attempt waits for older single-shard requests to retry.
+pub const WAITER_RETRY_WAIT: Duration = Duration::from_millis(100);
+
+/// How often younger attempts may block a single-shard request before all new ones wait for it.
+pub const LOCK_OVERTAKES_MAX: u32 = 2;
+
+/// How long a group waits for the decision on its predecessor, which on a local network takes less.
+pub const GROUP_WAIT: Duration = Duration::from_millis(10);
+
+/// Like [`GROUP_WAIT`], under contention. The groups would run one after another anyway, and fewer,
+/// larger ones finish sooner.
+pub const CONTENDED_GROUP_WAIT: Duration = Duration::from_millis(250);
+
+/// Maximum number of undecided groups in one coordinator's queue for one principal.
+pub const GROUPS_IN_FLIGHT_MAX: usize = 8;
+
+/// The number of groups that reserve their keys after one that met contention. A reservation costs
+/// one round trip, and a failed attempt costs two.
+pub const CONTENDED_GROUPS: u32 = 4;
+
+/// Maximum number of runs of a call in one attempt. It runs again if it has read the time, and then
+/// a record that may be newer.
+pub const CALL_TIME_RUNS_MAX: usize = 8;
+
+/// The number of threads for the first runs of cross-shard calls, and for cross-shard queries.
+pub const CALL_THREADS: usize = 16;
+
+/// The number of threads for sequencing groups. With [`CALL_THREADS`], they use at most three
+/// quarters of the runtime's instances.
+pub const GROUP_THREADS: usize = 8;
+
+/// The number of threads that a large component counts as. The runtime has a quarter as many
+/// instances for those.
+pub const LARGE_GUEST_THREAD_WEIGHT: u32 = 4;
+
 /// Delay between attempts to find another shard's leader.
 pub const LEADER_RETRY: Duration = Duration::from_millis(50);
 

@@ -15,7 +15,7 @@ mod views;
 
 pub use changes::{WatchLag, catalog_log, change_log, changes};
 pub use historical::{historical, open_historical, reserve_view, watermark};
-pub use keys::{get, get_batch, scan};
+pub use keys::{get_batch, scan};
 pub use layout::{check_layout, check_shard};
 pub use leases::{lease, leases};
 pub use snapshot::{Snapshot, no_response, run_snapshot_step};

@@ -7,10 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Entry, EntryBatch, Outcome, Upload};
 use aspen_core::function::Call;
-use aspen_core::ids::{Caller, Owner, RequestId, ShardId};
+use aspen_core::ids::{Caller, Owner, RequestId, ShardId, Timestamp};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, ENTRY_BYTES_MAX};
 use aspen_core::refusal::Refusal;
 use aspen_protocol::{ErrorReply, Request, cost};
@@ -18,12 +19,11 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::access::{Sender, budgets, check_signature};
-use crate::cross_shard::{locked_by, wait_for};
+use crate::cross_shard::Waiter;
 use crate::functions::{
     Estimate, Executor, FunctionRunner, Permit, Scheduler, check_staged, compile_everywhere,
-    is_preempted,
 };
-use crate::limits::{BATCHED_CALL_MAX, LOCKED_WAIT, LOG_WORK};
+use crate::limits::{BATCH_LOCK_WAIT, BATCHED_CALL_MAX, LOCKED_WAIT, LOG_WORK};
 use crate::monitoring::{Waits, add_elapsed};
 use crate::peer::ComponentSource;
 use crate::replica::Replica;
@@ -37,10 +37,26 @@ struct Schedule {
     permit: Option<Permit>,
 }
 
+/// A command that has passed the checks.
+struct Write {
+    entry: Entry,
+    /// Set for a call.
+    estimate: Option<Estimate>,
+    lock_waits: u64,
+}
+
+/// The sender and the shard of a batch.
+struct Proposal<'a> {
+    runner: &'a FunctionRunner,
+    from: &'a Sender<'a>,
+    replica: &'a Replica,
+    may_wait: bool,
+}
+
 /// Proposes a client's commands together and returns the result of each command.
 ///
 /// A write that was sent on its own (`may_wait` is true) waits for locks, and is repeated if it is
-/// preempted. A write that is part of a batch is deferred instead.
+/// preempted. A write that is part of a batch waits only briefly, and is otherwise deferred.
 pub async fn write(
     runner: &FunctionRunner,
     from: &Sender<'_>,
@@ -54,12 +70,10 @@ pub async fn write(
     let mut entries = Vec::with_capacity(writes.len());
     let mut rejections = Vec::with_capacity(writes.len());
     let caller = from.caller();
-    let mut stamp = None;
     let executor = Executor::Log(shard);
-    let Schedule { calls, mut permit } =
+    let Schedule { calls, permit } =
         Schedule::new(&runner.scheduler, from.owner(), executor, &writes);
     let mut estimates = calls.into_iter();
-    let mut calls = vec![];
     for write in writes {
         let Request::Write { request, command, .. } = write else {
             return Err(ErrorReply::Malformed { reason: "expected only writes".into() });
@@ -70,7 +84,6 @@ pub async fn write(
             _ => check(runner, from, &replica, request, &command).await.transpose(),
         };
         if rejection.is_none() {
-            let stamp = *stamp.get_or_insert_with(|| replica.now());
             let seed = match (&command, request) {
                 (Command::Call(call), Some(id)) => runner.seeds.of_call(shard, id, call),
                 // Only functions use the seed, and 0 has the shortest encoding.
@@ -81,7 +94,7 @@ pub async fn write(
             let claim = from.claim.as_deref().cloned().map(Box::new);
             let layout = from.layout;
             let entry = Entry {
-                stamp,
+                stamp: Timestamp::default(),
                 seed,
                 caller,
                 tenant,
@@ -91,67 +104,130 @@ pub async fn write(
                 layout,
                 quantum: None,
             };
-            entries.push(entry);
-            calls.extend(scheduled.flatten());
+            entries.push(Write { entry, estimate: scheduled.flatten(), lock_waits: 0 });
         }
         rejections.push(rejection.map(|it| it.map(|refusal| encode(&Outcome::Refused(refusal)))));
     }
     add_elapsed(&mut waits.checks, &mut since);
-    let arrived = since;
-    let until = since + LOCKED_WAIT;
-    let mut outcomes = vec![];
-    while !entries.is_empty() {
-        if permit.is_none() && !calls.is_empty() {
-            let admitted = runner.scheduler.admit(from.owner(), executor, &calls).await;
-            add_elapsed(&mut waits.queue_wait, &mut since);
-            permit.insert(admitted?).revise(&mut calls);
-        }
-        let batch = encode_all(&mut entries, &calls)?;
-        let proposed =
-            replica.propose_batched(&batch, permit.take().map(|it| Box::new(it) as _)).await;
-        add_elapsed(&mut waits.log, &mut since);
-        outcomes = proposed?;
-        charge_preempted(runner, from, &entries, &outcomes);
-        let lone = outcomes.first().filter(|_| may_wait);
-        if lone.is_some_and(|outcome| is_preempted(outcome)) {
-            calls.iter_mut().for_each(|call| *call = call.raised());
-            continue;
-        }
-        let Some(by) = lone.and_then(|outcome| locked_by(outcome)) else { break };
-        let freed = Box::pin(wait_for(&runner.node, &replica, by, until)).await;
-        add_elapsed(&mut waits.locks, &mut since);
-        freed?;
-    }
-    let called: Vec<_> = entries.iter().filter_map(call_of).collect();
-    for run in called.chunk_by(|one, other| is_same_function(one, other)) {
-        runner.scheduler.record_latency(&replica, from.owner(), run[0], run.len(), since - arrived);
+    let proposal = Proposal { runner, from, replica: &replica, may_wait };
+    let outcomes = proposal.propose(&mut entries, permit, waits).await;
+    let called = entries.iter().filter_map(|it| Some((call_of(&it.entry)?, it.lock_waits)));
+    for run in Vec::from_iter(called).chunk_by(|one, other| is_same_function(one.0, other.0)) {
+        let lock_waits = run.iter().map(|it| it.1).sum();
+        runner.scheduler.record_latency(
+            &replica,
+            from.owner(),
+            run[0].0,
+            run.len(),
+            since.elapsed(),
+            lock_waits,
+        );
     }
     let mut outcomes = outcomes.into_iter();
-    let mut next = || match outcomes.next() {
-        Some(outcome) if locked_by(&outcome).is_some() || is_preempted(&outcome) => {
-            Err(ErrorReply::Deferred)
-        }
-        outcome => outcome.ok_or(ErrorReply::OutcomeUnknown),
-    };
+    let mut next = || outcomes.next().unwrap_or(Err(ErrorReply::OutcomeUnknown));
     Ok(rejections.into_iter().map(|rejection| rejection.unwrap_or_else(&mut next)).collect())
 }
 
-/// Charges budgets for the fuel of preempted calls, which no response reports.
-fn charge_preempted(
-    runner: &FunctionRunner,
-    from: &Sender<'_>,
-    entries: &[Entry],
-    outcomes: &[Bytes],
-) {
-    let Some(client) = from.client else { return };
-    for (entry, outcome) in entries.iter().zip(outcomes) {
-        if let Some(call) = call_of(entry)
-            && is_preempted(outcome)
-        {
-            let units = cost::of_fuel(entry.quantum);
-            client.account.meter.charge(units);
-            budgets::of_call(&runner.access, call).iter().for_each(|meter| meter.charge(units));
+impl Proposal<'_> {
+    /// Proposes writes, and then those that were blocked or preempted, until each has a result.
+    async fn propose(
+        &self,
+        writes: &mut [Write],
+        mut permit: Option<Permit>,
+        waits: &mut Waits,
+    ) -> Vec<Result<Bytes, ErrorReply>> {
+        let mut results = vec![Err(ErrorReply::Deferred); writes.len()];
+        let mut open: Vec<_> = writes.iter_mut().zip(&mut results).collect();
+        let mut waiter = None;
+        let mut stamp = None;
+        while !open.is_empty() {
+            // A retry keeps the timestamp, which is its priority over reservations.
+            stamp.take_if(|_| is_injected(Bug::OvertakeWaiters));
+            let round = self.round(
+                open.iter_mut().map(|it| &mut *it.0).collect(),
+                permit.take(),
+                &mut stamp,
+                waits,
+            );
+            let mut outcomes = round.await.map(Vec::into_iter);
+            let mut blocker = None;
+            open.retain_mut(|(write, result)| {
+                let outcome = outcomes.as_mut().map_err(|error| error.clone());
+                let outcome = outcome.and_then(|all| all.next().ok_or(ErrorReply::OutcomeUnknown));
+                match outcome.as_deref().ok().and_then(Outcome::refusal_of) {
+                    Some(Refusal::Locked { by }) => {
+                        write.lock_waits += 1;
+                        blocker = blocker.max(Some(by));
+                        true
+                    }
+                    Some(Refusal::Preempted) => {
+                        self.charge_preempted(&write.entry);
+                        write.estimate = write.estimate.map(|it| it.raised());
+                        self.may_wait
+                    }
+                    _ => {
+                        **result = outcome;
+                        false
+                    }
+                }
+            });
+            let Some((by, stamp)) = blocker.zip(stamp) else { continue };
+            let mut since = Instant::now();
+            let limit = if self.may_wait { LOCKED_WAIT } else { BATCH_LOCK_WAIT };
+            let new = || Waiter::for_write(&self.runner.node, self.replica, stamp, limit);
+            let freed = waiter.get_or_insert_with(new).wait(by).await;
+            add_elapsed(&mut waits.locks, &mut since);
+            match freed {
+                Ok(()) => {}
+                Err(error) if self.may_wait => return vec![Err(error)],
+                Err(_) => break,
+            }
         }
+        results
+    }
+
+    /// Proposes writes once, giving each call the quantum for its estimate.
+    async fn round(
+        &self,
+        writes: Vec<&mut Write>,
+        mut permit: Option<Permit>,
+        stamp: &mut Option<Timestamp>,
+        waits: &mut Waits,
+    ) -> Result<Vec<Bytes>, ErrorReply> {
+        let Self { runner, from, replica, .. } = *self;
+        let mut since = Instant::now();
+        let mut calls: Vec<_> = writes.iter().filter_map(|write| write.estimate).collect();
+        if permit.is_none() && !calls.is_empty() {
+            let admitted =
+                runner.scheduler.admit(from.owner(), Executor::Log(replica.id), &calls).await;
+            add_elapsed(&mut waits.queue_wait, &mut since);
+            permit.insert(admitted?).revise(&mut calls);
+        }
+        let mut batch = EntryBatch::default();
+        let mut calls = calls.into_iter();
+        for Write { entry, estimate, .. } in writes {
+            *estimate = estimate.and_then(|_| calls.next());
+            entry.quantum = estimate.and_then(|it| it.quantum());
+            entry.stamp = *stamp.get_or_insert_with(|| replica.now());
+            batch.push(entry);
+        }
+        // Only a write that was sent on its own can be this large.
+        if batch.bytes() > ENTRY_BYTES_MAX {
+            let reason =
+                format!("entry is {} bytes; the limit is {ENTRY_BYTES_MAX}", batch.bytes());
+            return Err(ErrorReply::Invalid { reason });
+        }
+        let proposed = replica.propose_batched(&batch, permit.map(|it| Box::new(it) as _)).await;
+        add_elapsed(&mut waits.log, &mut since);
+        Ok(proposed?)
+    }
+
+    /// Charges budgets for the fuel of a preempted call, which no response reports.
+    fn charge_preempted(&self, entry: &Entry) {
+        let Some((client, call)) = self.from.client.zip(call_of(entry)) else { return };
+        let units = cost::of_fuel(entry.quantum);
+        client.account.meter.charge(units);
+        budgets::of_call(&self.runner.access, call).iter().for_each(|meter| meter.charge(units));
     }
 }
 
@@ -221,22 +297,6 @@ async fn check_upload(
         }
         _ => Ok(None),
     }
-}
-
-/// Encodes entries, giving each call the quantum for its estimate.
-fn encode_all(entries: &mut [Entry], calls: &[Estimate]) -> Result<EntryBatch, ErrorReply> {
-    let mut batch = EntryBatch::default();
-    let mut calls = calls.iter();
-    for entry in entries {
-        entry.quantum = call_of(entry).and_then(|_| calls.next()?.quantum());
-        batch.push(entry);
-    }
-    // Only a write that was sent on its own can be this large.
-    if batch.bytes() > ENTRY_BYTES_MAX {
-        let reason = format!("entry is {} bytes; the limit is {ENTRY_BYTES_MAX}", batch.bytes());
-        return Err(ErrorReply::Invalid { reason });
-    }
-    Ok(batch)
 }
 
 fn call_of(entry: &Entry) -> Option<&Call> {

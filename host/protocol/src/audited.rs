@@ -104,7 +104,7 @@ fn of_command(command: &Command) -> Option<String> {
         Command::OpenSession | Command::Transact(_) | Command::Call(_) => return None,
         Command::UploadPart(_) | Command::Bind { .. } | Command::Recall => return None,
         // Clients cannot send these; see `Command::is_for_clients`.
-        Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => return None,
+        Command::Reserve(_) | Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => return None,
         Command::Noop | Command::Conclude(_) | Command::Forget(_) => return None,
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => return None,
         Command::Resume { .. } | Command::Restore(_) | Command::FireTimer(_) => return None,

@@ -146,7 +146,7 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         | Command::Unpause
         | Command::Release { .. } => grant.require(Permission::Admin),
         // Clients cannot send these; see `Command::is_for_clients`.
-        Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
+        Command::Reserve(_) | Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             grant.require(Permission::Admin)
         }
         Command::Noop | Command::Conclude(_) | Command::Forget(_) => {

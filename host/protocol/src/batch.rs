@@ -32,6 +32,8 @@ pub enum Queue {
     Queries(ShardId),
     /// Single-shard transactions and calls.
     Writes(ShardId),
+    /// Calls for a coordinator.
+    CrossShard(ShardId),
 }
 
 /// Returns a request's queue and its weight toward [`BATCH_OPERATIONS_MAX`], or `None` if the
@@ -49,6 +51,9 @@ pub fn queue_of(request: &Request) -> Option<(Queue, usize)> {
             cross_shard: false,
         }) if call.reads.is_empty() => {
             (Queue::Queries(*shard), BATCH_OPERATIONS_MAX / BATCH_READERS_MAX, &call.reads)
+        }
+        Request::CrossShardCall { shard, call, .. } => {
+            (Queue::CrossShard(*shard), BATCH_OPERATIONS_MAX / BATCH_READERS_MAX, &call.reads)
         }
         Request::Write { shard, command, .. } if !is_upkeep(request) => match command {
             Command::Transact(it) => (Queue::Writes(*shard), command.weight(), &it.reads),

@@ -146,10 +146,7 @@ impl<'a> Redactor<'a> {
     fn fault(&self, fault: &mut GuestFault) {
         use GuestFault::*;
         match fault {
-            WrongShard { key, .. } => self.key(key),
-            OutOfScope { keys } | RangeSpansShards { keys } | OtherTag { keys } => {
-                self.pattern(keys)
-            }
+            OutOfScope { keys } | OtherTag { keys } => self.pattern(keys),
             OutOfFuel | Unreachable | OutOfMemory | OutOfBounds | Arithmetic | Trap => {}
             BadIndirectCall
             | BadInterface
@@ -157,7 +154,8 @@ impl<'a> Redactor<'a> {
             | KeyOrValueLength
             | GuestFault::Timer
             | ReadOnly => {}
-            ResultTooLarge | RevisionUnknown | TableKey | Table | SchemaChanging | GlobalIndex => {}
+            ResultTooLarge | RevisionUnknown | TableKey | Table | SchemaChanging | TooManyReads => {
+            }
         }
     }
 
@@ -239,6 +237,9 @@ impl<'a> Redactor<'a> {
 
     fn statistics(&self, all: &mut [FunctionStatistics]) {
         all.iter_mut().flat_map(|it| &mut it.faulted).for_each(|(fault, _)| self.fault(fault));
+        for of in all {
+            of.contention.hot_keys.retain(|(key, _)| self.grant.read(key).is_ok());
+        }
     }
 
     fn key(&self, key: &mut Key) {

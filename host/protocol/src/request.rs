@@ -18,7 +18,7 @@
 use std::num::NonZeroU32;
 
 use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Signature};
-use aspen_core::entry::{Claim, Command, QueryReply};
+use aspen_core::entry::{Command, QueryReply};
 use aspen_core::function::{Call, CallRecord, FunctionStatistics, Manifest};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId,
@@ -30,7 +30,7 @@ use aspen_core::placement::PlacementChange;
 use aspen_core::state::{
     CatalogChange, ChangeLogStatus, Job, NewTimer, Quota, TimerFilter, TimerPage, Verification,
 };
-use aspen_core::transaction::{Read, Transact};
+use aspen_core::transaction::{Claim, Read, Transact};
 use aspen_core::view::{Alias, At, Page, Record};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -115,7 +115,7 @@ requests! {
         transact: Transact,
     } as Write;
 
-    /// Call a function that may touch keys on any shard. Must be sent to the leader of `shard`.
+    /// Run a call on a coordinator instead of in apply. Must be sent to the leader of `shard`.
     write CrossShardCall {
         /// The coordinator's shard, which holds the call's key.
         shard: ShardId,
@@ -339,13 +339,19 @@ impl Request {
         }
     }
 
-    /// Returns true if the request runs a function that may access any shard.
-    pub fn is_cross_shard_call(&self) -> bool {
-        match self {
-            Request::Query(query)
-            | Request::QueryHistorical { query, .. }
-            | Request::Subscribe { query, .. } => query.cross_shard,
-            other => matches!(other, Request::CrossShardCall { .. }),
+    /// Turns a call for apply into a call for a coordinator, or the reverse.
+    pub fn switch_path(&mut self) {
+        match *self {
+            Request::Write { shard, request, command: Command::Call(ref call) } => {
+                let request = request.unwrap_or_default();
+                *self = Request::CrossShardCall { shard, request, call: call.clone() };
+            }
+            Request::CrossShardCall { shard, request, ref call } => {
+                let command = Command::Call(call.clone());
+                *self = Request::Write { shard, request: Some(request), command };
+            }
+            Request::Idempotent { ref mut cross_shard, .. } => *cross_shard = !*cross_shard,
+            _ => {}
         }
     }
 

@@ -178,7 +178,6 @@ impl TestEngine {
         let args = arguments(signature, &request.args)?;
         let timer = request.timer.take();
         let key = timer.as_ref().map(|it| it.name.clone()).or(declared_key(signature, &args)?);
-        request.cross_shard |= signature.routing.cross_shard;
         let model = load(&self.manifest, &request.records)?;
         let before = Revision::new(request.revision.parse()?);
         let caller = unhex(&request.caller)?.try_into().map_err(|_| "caller must be 32 bytes")?;
@@ -191,9 +190,10 @@ impl TestEngine {
             function: name,
             args: &args,
             key: key.as_ref().map_or(&[], Key::as_bytes),
-            shard: (!request.cross_shard).then_some(ShardId::new(0)),
+            cross_shard: request.cross_shard,
+            shard: Some(ShardId::new(0)),
             router: ShardRouter::new(1)?,
-            revision: (!request.cross_shard).then(|| before.next()),
+            revision: Some(before.next()),
             time: Timestamp::new(request.time_ms.parse()?),
             seed: request.seed.parse()?,
             caller: Caller::new(caller),
@@ -205,17 +205,9 @@ impl TestEngine {
         let view = RuleCheck::new(&model);
         key.iter().for_each(|key| view.record_key(key.as_bytes()));
         let mut called = self.functions.call(&view, &input)?;
-        if called.end == CallEnd::Faulted(GuestFault::GlobalIndex) && timer.is_none() {
-            // A client also repeats such a call.
-            return self.call(CallRequest { cross_shard: true, ..request });
-        }
         called.writes.iter().for_each(|write| view.record_write(write.key()));
         let log = called.take_lines();
-        let broken_rule = if request.cross_shard {
-            view.limit_fault(called.writes.len())
-        } else {
-            view.tag_fault()
-        };
+        let broken_rule = view.tag_fault().filter(|_| !called.observed.cross_shard);
         let (result, fault) = ending(signature, &called.end, &log, broken_rule, timer.is_some())?;
         let CallResult { fuel, mut writes, .. } = called;
         if fault.is_some() {
@@ -239,14 +231,9 @@ impl TestEngine {
 }
 
 /// A view that records a call's reads in order to enforce the rule that a call may access only one
-/// tag, as well as the limits on cross-shard calls.
+/// tag when it has no routing key.
 struct RuleCheck<'a> {
     model: &'a Model,
-    /// Maps each key that was read to the combined size of the key and its value.
-    read: RefCell<BTreeMap<Vec<u8>, usize>>,
-    /// The size of the read set. Each scan counts as one read, as does each key read outside a
-    /// scan.
-    reads: Cell<usize>,
     /// The first key accessed under each tag. At most two tags are recorded.
     keys: RefCell<Vec<Vec<u8>>>,
     /// The first scanned range that was not limited to a single tag.
@@ -255,28 +242,8 @@ struct RuleCheck<'a> {
 
 impl<'a> RuleCheck<'a> {
     fn new(model: &'a Model) -> Self {
-        let (read, reads, keys, wide) = Default::default();
-        Self { model, read, reads, keys, wide }
-    }
-
-    /// Records the size of a key and its value. Returns true if this is the first read of the key.
-    fn count(&self, key: &[u8], record: Option<&Record>) -> bool {
-        let bytes = key.len() + record.map_or(0, |record| record.value.as_bytes().len());
-        self.read.borrow_mut().insert(key.to_vec(), bytes).is_none()
-    }
-
-    /// Returns the reason why a cluster would reject a cross-shard call with these reads.
-    fn limit_fault(&self, writes: usize) -> Option<String> {
-        let reads = self.reads.get();
-        let bytes = self.read.borrow().values().sum::<usize>();
-        let refusal = if reads + writes > TXN_OPS_MAX {
-            Refusal::TooManyReadsAndWrites { reads: reads as u64, writes: writes as u64 }
-        } else if bytes > READ_BYTES_MAX {
-            Refusal::CallReadsTooLarge { bytes: bytes as u64 }
-        } else {
-            return None;
-        };
-        Some(refusal.to_string())
+        let (keys, wide) = Default::default();
+        Self { model, keys, wide }
     }
 
     fn record_write(&self, key: &Key) {
@@ -313,9 +280,7 @@ impl<'a> RuleCheck<'a> {
 impl View for RuleCheck<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
         self.record_key(key.as_bytes());
-        let record = self.model.get(key)?;
-        self.reads.update(|reads| reads + usize::from(self.count(key.as_bytes(), record.as_ref())));
-        Ok(record)
+        self.model.get(key)
     }
 
     fn scan(
@@ -329,11 +294,7 @@ impl View for RuleCheck<'_> {
         } else {
             self.wide.get_or_init(|| range.clone());
         }
-        self.reads.update(|reads| reads + 1);
-        self.model.scan(range, reverse, &mut |key, record| {
-            self.count(key, Some(&record));
-            visit(key, record)
-        })
+        self.model.scan(range, reverse, visit)
     }
 
     fn components(&self) -> &dyn Components {

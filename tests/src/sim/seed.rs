@@ -43,7 +43,9 @@ where
     let started = Instant::now();
     let simulation = move || {
         // The runtime must be created first, because it determines the thread's hash seeds.
-        let runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
+        let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
+        // A suspended function has a thread, which runs only while the simulation waits for it.
+        runtime.set_allow_system_thread(true);
         let trace = Trace::new(is_shown);
         let simulated = runtime.block_on(async {
             scenario(trace.clone()).await;

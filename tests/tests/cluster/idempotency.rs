@@ -11,11 +11,12 @@ use aspen_client::{
     ScanOptions, ShardId, Timestamp, Val, WatchFrom, WatchOptions, WriteCommand,
 };
 use aspen_core::codec::decode;
-use aspen_core::entry::{Claim, Command, Fingerprint, Outcome};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::RequestId;
 use aspen_core::key::Kind;
 use aspen_core::limits::VALUE_BYTES_MAX;
 use aspen_core::refusal::Refusal;
+use aspen_core::transaction::{Claim, Fingerprint};
 use aspen_core::val::encode_vals;
 use aspen_node::Timing;
 use aspen_protocol::{Request, Response};

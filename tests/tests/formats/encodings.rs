@@ -7,9 +7,10 @@ use std::path::Path;
 
 use aspen_client::tables::TableState;
 use aspen_core::access::Signature;
-use aspen_core::entry::{Command, Entry, EntryBatch, Fingerprint};
+use aspen_core::entry::{Command, Entry, EntryBatch};
 use aspen_core::ids::{Caller, ComponentHash, LayoutId, Name, Owner, Timestamp};
 use aspen_core::placement::ShardRouter;
+use aspen_core::transaction::Fingerprint;
 use aspen_core::val::{Val, encode_vals};
 use aspen_net::{CloseCode, Frame, FrameKind, PeerAddr, Purpose, Secret, Ticket, encode_frames};
 use aspen_protocol::{ScanToken, WatchToken, batch, forward};

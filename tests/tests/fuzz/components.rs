@@ -74,6 +74,7 @@ fn compare_calls(reusing: &WasmFunctions, fresh: &WasmFunctions, bytes: &Bytes) 
             _ => Val::U64(seed),
         };
         let input = CallInput {
+            cross_shard: false,
             component: manifest.component,
             function: &function.name,
             args: &encode_vals(&Vec::from_iter(function.params.iter().map(argument))).unwrap(),

@@ -345,7 +345,11 @@ fn cause_text(cause: &Cause) -> String {
             format!("timer {name}, which calls {function}")
         }
         Cause::Expiry => "TTL expiry".into(),
-        Cause::CrossShard { txn } => format!("cross-shard transaction {txn}"),
+        Cause::CrossShard { txn, caller, function } => {
+            let call = function.as_ref().map(|(_, name)| format!(", which called {name}"));
+            let caller = &caller.to_string()[..8];
+            format!("cross-shard transaction {txn} of client {caller}{}", call.unwrap_or_default())
+        }
     }
 }
 
@@ -369,9 +373,11 @@ fn set_json(rows: &Rows, set: &ChangeSet, has_before: bool) -> Json {
             "function": function,
         }),
         Cause::Expiry => json!({ "kind": "expiry" }),
-        Cause::CrossShard { txn } => {
-            json!({ "kind": "cross_shard", "transaction": txn.to_string() })
-        }
+        Cause::CrossShard { txn, caller, function } => json!({
+            "kind": "cross_shard", "transaction": txn.to_string(), "caller": caller.to_string(),
+            "component": function.as_ref().map(|it| it.0.to_string()),
+            "function": function.as_ref().map(|it| &it.1),
+        }),
     };
     let change = |Change { key, before, after }: &Change| {
         let after = after.as_ref().map(|image| image_json(rows, key, image));

@@ -76,8 +76,5 @@ async fn start(options: &Dev, replicas: Option<u8>) -> Result<DevCluster, Failur
     let Dev { dir, nodes, shards, .. } = options;
     let cluster = DevCluster::start(dir, *nodes, *shards, replicas, Timing::default());
     let cluster = cluster.await?;
-    // Enable tag checks, because a call whose keys happen to share a shard here could fail on a
-    // cluster with a different shard count.
-    cluster.servers().iter().for_each(|server| server.node().check_tags());
     Ok(cluster)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use aspen_core::function::Contention;
 use aspen_client::{
     CallEndKind, CallRecord, Client, ComponentHash, FunctionStatistics, Histogram, LogPosition,
     Name,
@@ -14,6 +15,9 @@ use serde_json::{Value as Json, json};
 use crate::commands::names;
 use crate::failure::Failure;
 use crate::print::{Table, print_json, print_line, time as print_time, try_print};
+
+/// The number of contended keys shown for each function, except in JSON.
+const HOT_KEYS_SHOWN: usize = 3;
 
 /// `aspen function logs`
 #[derive(Debug, Args)]
@@ -158,15 +162,18 @@ fn add_row(table: &mut Table, of: &FunctionStatistics, names: &[Name]) -> Vec<St
     let mut faults = vec![];
     for (fault, count) in &of.faulted {
         // Faults are counted by kind, and only the first fault of each kind is kept.
-        let has_key = matches!(
-            fault,
-            GuestFault::WrongShard { .. }
-                | GuestFault::OutOfScope { .. }
-                | GuestFault::RangeSpansShards { .. }
-                | GuestFault::OtherTag { .. }
-        );
+        let has_key = matches!(fault, GuestFault::OutOfScope { .. } | GuestFault::OtherTag { .. });
         let example = if has_key && *count > 1 { "first occurrence: " } else { "" };
         faults.push(format!("{name} {}: {count} faults: {example}{fault}", of.function));
+    }
+    let Contention { escalations, retries, lock_waits, hot_keys } = &of.contention;
+    if of.contention != Contention::default() {
+        let counts =
+            format!("{escalations} escalations, {retries} retries, {lock_waits} lock waits");
+        faults.push(format!("{name} {}: {counts}", of.function));
+    }
+    for (key, count) in hot_keys.iter().take(HOT_KEYS_SHOWN) {
+        faults.push(format!("{name} {}: at least {count} conflicts on {key}", of.function));
     }
     faults
 }
@@ -183,6 +190,11 @@ fn statistics_json(of: &FunctionStatistics, names: &[Name]) -> Json {
         "aborted": of.aborted, "faulted": faulted.collect::<Vec<_>>(),
         "fuel": histogram_json(&of.fuel), "micros": histogram_json(&of.micros),
         "kind": of.kind(), "queue_micros": histogram_json(&of.queue_micros),
+        "escalations": of.contention.escalations, "retries": of.contention.retries,
+        "lock_waits": of.contention.lock_waits,
+        "hot_keys": Vec::from_iter(of.contention.hot_keys.iter().map(|(key, count)| {
+            json!({ "key": key.to_string(), "conflicts": count })
+        })),
     })
 }
 

@@ -7,13 +7,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_core::entry::{Claim, Command, Fingerprint, Outcome};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, ShardId};
 use aspen_core::limits::{
     IDEMPOTENCY_RESULT_BYTES_MAX, IDEMPOTENCY_RETENTION_MS, IDEMPOTENCY_RETENTION_MS_MAX,
     IDEMPOTENCY_RETENTION_MS_MIN,
 };
 use aspen_core::placement::tag_hash;
+use aspen_core::transaction::{Claim, Fingerprint};
 use aspen_protocol::Request;
 use bytes::Bytes;
 
@@ -126,6 +127,11 @@ impl Client {
         let (cross_shard, command) = match work {
             Some(Work { command: Command::Transact(it), .. }) if it == Default::default() => {
                 (false, Command::Transact(it))
+            }
+            // The key is bound to another shard, so the call cannot run in apply.
+            Some(Work { command: Command::Call(mut call), shard: home, .. }) if home != shard => {
+                call.scope.cross_shard = true;
+                (true, Command::Call(call))
             }
             Some(work) => (work.cross_shard || work.shard != shard, work.command),
             None => (false, Command::Recall),

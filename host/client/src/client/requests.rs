@@ -30,6 +30,10 @@ const LARGE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(750);
 /// Maximum number of shards that one operation updates concurrently.
 pub(crate) const UPDATES_MAX: usize = 16;
 
+/// Maximum number of times that a call changes its execution path. It needs more than one switch
+/// only if its data changes in between.
+pub(crate) const PATH_SWITCHES_MAX: usize = 16;
+
 impl Client {
     /// Runs `update` on every shard; see [`update_shards`].
     pub(crate) async fn update_all_shards<T, F: Future<Output = Result<T, Error>>>(
@@ -124,9 +128,28 @@ impl Client {
             let id = slot.request();
             request.set_id(id);
             tracing::debug!(target: "aspen::request", %id, %shard, "sending write");
-            let sending = self.link().send_to_leader(shard, min_timeout, request);
-            let Delivery { response, repeated } = sending.await.map_err(Error::in_write)?;
-            let reply = reply_to::<request::Write>(response).and_then(|bytes| outcome(&bytes));
+            let mut repeated = false;
+            let mut switches = 0;
+            let reply = loop {
+                let sent = self.link().send_to_leader(shard, min_timeout, request).await;
+                let reply = sent.and_then(|Delivery { response, repeated: is_repeat }| {
+                    let reply = outcome(&reply_to::<request::Write>(response)?)?;
+                    repeated |= is_repeat;
+                    Ok(reply)
+                });
+                match reply {
+                    // Both paths use the same request id, so at most one of them commits.
+                    Ok(Outcome::Refused(Refusal::WrongPath { .. }))
+                        if switches < PATH_SWITCHES_MAX =>
+                    {
+                        switches += 1;
+                        request.switch_path();
+                    }
+                    // A copy that was sent to the other path may still be applied.
+                    Err(error) if repeated => return Err(Error::unknown(error)),
+                    reply => break reply,
+                }
+            };
             match reply.map_err(Error::in_write)? {
                 Outcome::Refused(Refusal::SessionUnknown) => {
                     Box::pin(sessions.discard(request, &slot.session)).await;

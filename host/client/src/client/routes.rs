@@ -10,12 +10,15 @@ use aspen_core::placement::Routing;
 use aspen_core::sync::{RwLock, RwLockWriteGuard};
 use tokio::sync::Mutex;
 
+use crate::client::paths::Paths;
+
 /// Declarations by component and function.
 type Declarations = BTreeMap<String, BTreeMap<String, Routing>>;
 
 #[derive(Default)]
 pub(crate) struct Routes {
     known: RwLock<Declarations>,
+    pub(crate) paths: Paths,
     /// Held while a manifest is fetched, so that concurrent first calls share one request.
     pub(crate) fetching: Mutex<()>,
 }

@@ -101,13 +101,12 @@ impl ErrorKind {
             | BadJob
             | BadTimerName
             | TimerTooLarge { .. }
-            | TooManyShards { .. }
+            | WrongPath { .. }
             | LeaseAcrossShards
             | RangeAcrossShards
             | GetAfterWrite { .. }
             | TooManyReadsAndWrites { .. }
             | LeaseElsewhere { .. }
-            | CallReadsTooLarge { .. }
             | RevokesTooMany => Self::InvalidArgument,
             IdempotencyMismatch => Self::IdempotencyMismatch,
             IdempotencyExpired => Self::Unavailable,

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use aspen_core::entry::{Command, DryRun, Outcome, QueryReply as CoreQueryReply};
 use aspen_core::function::{Call, GuestFault};
-use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, RequestId, Revision, ShardId};
+use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, Revision, ShardId};
+use aspen_core::refusal::Refusal;
 use aspen_core::transaction::Read;
 use aspen_core::val::{Val, decode_vals, encode_vals};
 use aspen_net::Backoff;
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::arguments::to_key;
 use crate::client::Client;
+use crate::client::requests::PATH_SWITCHES_MAX;
 use crate::error::Error;
 use crate::handles::Functions;
 use crate::options::ReadAt;
@@ -57,8 +59,8 @@ pub struct DryRunReply {
 
 impl Client {
     /// Calls a function on the shard that owns `key`. The component is given by alias, or pinned by
-    /// a hash such as `sha256:9f86d0...`. A call that uses a table's global index is repeated as a
-    /// cross-shard call.
+    /// a hash such as `sha256:9f86d0...`. The function is held to the tag of `key`, unless it is
+    /// declared `cross_shard` or uses a global index.
     ///
     /// # Errors
     /// `FunctionError` or `FunctionFault` if the function fails, `NotFound` if it does not exist,
@@ -87,18 +89,14 @@ impl Client {
         reads: Vec<Read>,
     ) -> Result<CallReply, Error> {
         let call = to_call(to_component(component)?, function, key, args, reads)?;
-        let shard = self.router().shard(call.key.as_bytes());
-        let write = Request::Write { shard, request: None, command: Command::Call(call) };
-        self.propose_call(shard, write).await
+        self.propose_call(call).await
     }
 
-    /// Calls a function that may access keys on any shard. The shard that owns `key` is the
-    /// transaction's coordinator.
+    /// Calls a function as if it were declared `cross_shard`, so that it may access any tag.
     ///
-    /// The function runs outside the log against the current state and commits as a cross-shard
-    /// transaction, retrying if the data that it read has changed. Like any call, it is applied
-    /// atomically and exactly once, but it is slower and may fail under contention. A scan reads
-    /// all shards, up to 16, unless a complete `{tag}` limits it to one.
+    /// The call runs in apply if its keys are on the shard that owns `key`. Otherwise, that shard
+    /// coordinates it as a cross-shard transaction. Either way, it is applied atomically and
+    /// exactly once, with the same result.
     ///
     /// # Errors
     /// The same as [`Self::call`].
@@ -109,23 +107,29 @@ impl Client {
         key: impl AsRef<[u8]>,
         args: &[Val],
     ) -> Result<CallReply, Error> {
-        let call = to_call(to_component(component)?, function, key, args, vec![])?;
-        let shard = self.router().shard(call.key.as_bytes());
-        let request = Request::CrossShardCall { shard, request: RequestId::default(), call };
-        self.propose_call(shard, request).await
+        let mut call = to_call(to_component(component)?, function, key, args, vec![])?;
+        call.scope.cross_shard = true;
+        self.propose_call(call).await
     }
 
     /// Proposes a call. If the function faults, fetches its log lines to report the cause.
-    async fn propose_call(&self, shard: ShardId, mut write: Request) -> Result<CallReply, Error> {
+    pub(super) async fn propose_call(&self, call: Call) -> Result<CallReply, Error> {
+        let shard = self.router().shard(call.key.as_bytes());
+        let paths = &self.routes().paths;
+        let is_elsewhere = |read: &Read| read.shard(&self.router()).is_some_and(|it| it != shard);
+        let skips_apply = paths.predicts_crossing(&call) || call.reads.iter().any(is_elsewhere);
+        let mut write = Request::Write { shard, request: None, command: Command::Call(call) };
+        if skips_apply {
+            write.switch_path();
+        }
         let mut wait = None;
         let (outcome, request) = loop {
             let (outcome, request) = self.submit(shard, Duration::ZERO, &mut write).await?;
-            // A fault is final and writes nothing, so repeating the call cannot apply it twice.
-            if let Outcome::Faulted { fault: GuestFault::GlobalIndex, .. } = outcome
-                && let Request::Write { command: Command::Call(call), .. } = write
-            {
-                write = Request::CrossShardCall { shard, request: RequestId::default(), call };
-            } else if !self.wait_for_schema(&outcome, &mut wait).await {
+            let has_crossed = matches!(write, Request::CrossShardCall { .. });
+            if let Some(call) = write.call().filter(|_| !(skips_apply && has_crossed)) {
+                paths.record(call, has_crossed);
+            }
+            if !self.wait_for_schema(&outcome, &mut wait).await {
                 break (outcome, request);
             }
         };
@@ -187,7 +191,7 @@ impl Client {
         at: ReadAt,
     ) -> Result<QueryReply, Error> {
         let call = to_call(to_component(component)?, function, key, args, vec![])?;
-        self.run_query(Query { cross_shard: true, ..self.to_query(call) }, at).await?.try_into()
+        self.run_query(self.to_cross_shard_query(call), at).await?.try_into()
     }
 
     /// Returns the result and effects that a call would have, without applying them.
@@ -218,7 +222,7 @@ impl Client {
         args: &[Val],
     ) -> Result<DryRunReply, Error> {
         let call = to_call(to_component(component)?, function, key, args, vec![])?;
-        self.run_dry(Query { cross_shard: true, ..self.to_query(call) }).await
+        self.run_dry(self.to_cross_shard_query(call)).await
     }
 
     async fn run_dry(&self, query: Query) -> Result<DryRunReply, Error> {
@@ -236,8 +240,14 @@ impl Client {
         Query { shard, call, consistency, dry_run: false, cross_shard: false }
     }
 
+    pub(super) fn to_cross_shard_query(&self, mut call: Call) -> Query {
+        call.scope.cross_shard = true;
+        Query { cross_shard: true, ..self.to_query(call) }
+    }
+
     async fn run_query(&self, mut query: Query, at: ReadAt) -> Result<CoreQueryReply, Error> {
         let shard = query.shard;
+        let mut switches = 0..PATH_SWITCHES_MAX;
         let mut wait = None;
         loop {
             let consistency = if query.cross_shard { ReadAt::Latest } else { at }.consistency();
@@ -250,10 +260,10 @@ impl Client {
                 }
             };
             let reply = reply.map_err(|error| error.about(shard))?;
-            if let Outcome::Faulted { fault: GuestFault::GlobalIndex, .. } = reply.outcome
-                && !query.cross_shard
+            if let Outcome::Refused(Refusal::WrongPath { .. }) = reply.outcome
+                && switches.next().is_some()
             {
-                query.cross_shard = true;
+                query.cross_shard = !query.cross_shard;
             } else if at.historical().is_some()
                 || !self.wait_for_schema(&reply.outcome, &mut wait).await
             {

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use aspen_core::codec::encode;
 use aspen_core::entry::Outcome;
-use aspen_core::function::GuestFault;
 use aspen_core::limits::CHANGES_WAIT_MS_MAX;
+use aspen_core::refusal::Refusal;
 use aspen_core::val::{Val, encode_vals};
 use aspen_protocol::request::Subscribe;
 use aspen_protocol::{LiveCursor, LiveUpdate, Query};
@@ -205,8 +205,8 @@ impl Poller {
     fn reroute(&self, query: &Query, outcome: &Outcome) -> Option<Query> {
         let Invocation { component, function, args, key, .. } = &self.invocation;
         match outcome {
-            Outcome::Faulted { fault: GuestFault::GlobalIndex, .. } => {
-                Some(Query { cross_shard: true, ..query.clone() })
+            Outcome::Refused(Refusal::WrongPath { .. }) => {
+                Some(Query { cross_shard: !query.cross_shard, ..query.clone() })
             }
             Outcome::Refused(refusal) if key.is_none() => {
                 let error = refusal.clone().into();
@@ -219,7 +219,11 @@ impl Poller {
     fn to_query(&self, route: Route) -> Result<Query, Error> {
         let Invocation { component, function, args, cross_shard, .. } = &self.invocation;
         let call = to_call(to_component(component)?, function, route.key.as_bytes(), args, vec![])?;
-        Ok(Query { cross_shard: route.cross_shard || *cross_shard, ..self.client.to_query(call) })
+        Ok(if route.cross_shard || *cross_shard {
+            self.client.to_cross_shard_query(call)
+        } else {
+            self.client.to_query(call)
+        })
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::arguments::to_key;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
-use crate::functions::calls::{CallReply, DryRunReply, QueryReply};
+use crate::functions::calls::{CallReply, DryRunReply, QueryReply, to_call, to_component};
 use crate::options::ReadAt;
 
 /// Maximum number of routes tried for one call. Two active versions with different tags could
@@ -146,8 +146,7 @@ impl Invocation {
     /// idempotency key, a read-only function runs as a linearizable query.
     ///
     /// # Errors
-    /// The same as [`Client::route`] and [`Client::call_if`]. `InvalidArgument` if a cross-shard
-    /// call has `reads`.
+    /// The same as [`Client::route`] and [`Client::call_if`].
     pub async fn call(&self, client: &Client, reads: Vec<Read>) -> Result<CallReply, Error> {
         self.run(client, |route| self.call_on(client, route, reads.clone())).await
     }
@@ -230,13 +229,9 @@ impl Invocation {
                 result => return result.map(CallReply::from),
             }
         }
-        if !route.cross_shard {
-            client.call_if(component, function, route.key, args, reads).await
-        } else if reads.is_empty() {
-            client.call_cross_shard(component, function, route.key, args).await
-        } else {
-            Err(Error::invalid("a cross-shard call cannot have preconditions"))
-        }
+        let mut call = to_call(to_component(component)?, function, route.key, args, reads)?;
+        call.scope.cross_shard = self.cross_shard;
+        client.propose_call(call).await
     }
 
     async fn query_on(

@@ -85,7 +85,10 @@ impl Link {
         let shared = Arc::new(Mutex::new(Some(batch)));
         *latest = Arc::downgrade(&shared);
         drop(open);
-        let (Queue::Reads(shard) | Queue::Queries(shard) | Queue::Writes(shard)) = queue;
+        let (Queue::Reads(shard)
+        | Queue::Queries(shard)
+        | Queue::Writes(shard)
+        | Queue::CrossShard(shard)) = queue;
         tokio::spawn(self.clone().send_batch(shard, shared));
         Some(reply)
     }

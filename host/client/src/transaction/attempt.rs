@@ -10,7 +10,6 @@ use std::sync::Arc;
 use aspen_core::entry::Outcome;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::limits::TXN_SHARDS_MAX;
 use aspen_core::refusal::Refusal;
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::transaction::{BuildError, Expiry, Transact, WriteOp};
@@ -75,8 +74,8 @@ impl Transaction {
     ///
     /// The commit also checks that no key was inserted into the range. If the scan hit its limit,
     /// the check stops at the last key returned, so taking the head of a queue does not conflict
-    /// with appends. A range without a `{tag}` is read on all shards, and all of them, up to
-    /// [`TXN_SHARDS_MAX`], participate in the commit.
+    /// with appends. A range without a `{tag}` is read on all shards, and all of them
+    /// participate in the commit.
     ///
     /// # Errors
     /// `Conflict` if an earlier read is no longer valid. Return this error from the closure to
@@ -94,7 +93,7 @@ impl Transaction {
         let mut found = BTreeMap::new();
         loop {
             // The rest of the range may lie within one tag, which the other shards do not serve.
-            let shards = self.shards_of(&range)?;
+            let shards = self.client.router().range_shards(&range);
             self.locked().shards.extend(&shards);
             // Each buffered delete may hide one entry.
             let deletes = self.locked().writes.len();
@@ -114,20 +113,6 @@ impl Transaction {
                 _ => return Ok(found.into_iter().collect()),
             }
         }
-    }
-
-    /// Returns the shards that a range spans, or an error if there are too many for a transaction.
-    fn shards_of(&self, range: &KeyRange) -> Result<Vec<ShardId>, Error> {
-        let router = self.client.router();
-        let shards: Vec<ShardId> = match router.range_shard(range) {
-            Some(shard) => vec![shard],
-            None => router.all().collect(),
-        };
-        let refusal = Refusal::TooManyShards { shards: shards.len() as u64 };
-        if shards.len() > TXN_SHARDS_MAX {
-            return Err(refusal.into());
-        }
-        Ok(shards)
     }
 
     /// Reads up to `limit` more entries from one shard, if all earlier reads there are still valid.

@@ -8,8 +8,8 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
-use aspen_core::entry::Fingerprint;
 use aspen_core::ids::Revision;
+use aspen_core::transaction::Fingerprint;
 use aspen_net::Backoff;
 use bytes::Bytes;
 

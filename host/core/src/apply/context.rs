@@ -24,6 +24,8 @@ pub struct Context {
     pub profile: ProfileId,
     /// The fuel after which a call is preempted.
     pub quantum: Option<Fuel>,
+    /// When the command was first proposed. Its writes wait only for earlier reservations.
+    pub priority: Timestamp,
 }
 
 impl Context {

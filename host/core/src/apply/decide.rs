@@ -1,102 +1,141 @@
-//! Applies the final steps of a cross-shard transaction: decide, finish and forget.
+//! Applies the final steps of a group of cross-shard transactions: decide, finish and forget.
 //!
-//! Guarantees that duplicate, late and obsolete steps have no effect, and that an attempt aborted
-//! on this shard is never prepared or committed here afterward.
+//! Guarantees that duplicate, late and obsolete steps have no effect, that an attempt aborted on
+//! this shard is never prepared or committed here afterward, and that each transaction of a group
+//! has its own revision, cause and outcome.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use byteview::ByteView;
 
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::evaluate::resolve;
+use crate::apply::idempotency;
+use crate::apply::quotas::writes_of;
 use crate::apply::writer::Writer;
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
-use crate::codec::encode_inline;
+use crate::codec::encode;
 use crate::entry::Outcome;
-use crate::ids::{Revision, ShardId, Timestamp, TxnId};
+use crate::ids::TxnId;
 use crate::refusal::Refusal;
-use crate::state::State;
-use crate::transaction::Operation;
+use crate::state::{RequestStatus, State};
 use crate::two_phase::{
-    Branch, CommitReply, Decide, Decision, Finish, FunctionRun, Locks, PendingPrepare,
+    Branch, CommitReply, Decide, Decision, Finish, Locks, Part, PendingPrepare, Requester,
 };
-use crate::view::{HostError, View};
+use crate::view::HostError;
 
-/// Records the decision on a cross-shard transaction and applies it to this shard's part of the
-/// transaction.
+/// Records the decision on a group and applies it to this shard's parts.
+///
+/// The decision is recorded as proposed or not at all, so that recovery can read it from the log.
+/// If one of its requests must not commit, the attempt aborts and reports that request's outcome.
 pub fn decide<S: State>(
     state: &mut S,
     context: &Context,
     decide: &Decide,
 ) -> Result<Effect, HostError> {
-    let Decide { txn, decision, response } = decide;
+    let Decide { txn, ref decision, ref replies } = *decide;
     let locks = &state.resident().locks;
-    let Some(branch) = decision.branch() else {
-        if let Some(decided) = locks.decision(txn) {
-            return Ok(Outcome::Decided(decided.clone()).into());
-        }
+    if let Some(decided) = locks.decision(&txn) {
+        return Ok(Outcome::Decided(decided.clone(), vec![]).into());
+    }
+    let Decision::Commit { branches, prepare_ids, .. } = decision.clone() else {
         if !locks.has_capacity_for_decision() {
             return Ok(Refusal::TooManyPrepared.into());
         }
-        abandon(state, context, txn);
-        return Ok(Outcome::Decided(Decision::Abort).into());
+        return Ok(abort(state, context, txn, vec![]));
     };
-    if locks.prepared(txn).is_none() {
+    let Some(prepared) = locks.prepared(&txn).filter(|it| it.is_prepared()).cloned() else {
         return Ok(Refusal::AttemptOver.into());
+    };
+    let committed = branches.iter().zip(0..).filter_map(|(branch, at)| Some((at, (*branch)?)));
+    let members = committed.zip(replies);
+    let mut outcomes = vec![];
+    for ((member, _), (requester, reply)) in members.clone() {
+        if member == 0 || !is_injected(Bug::UncheckedMembers) {
+            outcomes.extend(check(state, context, requester, reply)?.map(|it| (member, it)));
+        }
     }
-    if let CommitReply::Function(ran) = response
-        && has_alias_changed(state, ran)?
-    {
-        abandon(state, context, txn);
-        return Ok(Refusal::ComponentChanged.into());
+    if !outcomes.is_empty() {
+        return Ok(abort(state, context, txn, outcomes));
     }
+    release(state, &txn);
     let time = context.time;
-    let succeeded = branch == Branch::Then;
-    let mut decided = decision.clone();
-    if let Decision::Commit { time: committed, .. } = &mut decided {
-        *committed = time;
-    }
-    state.resident_mut().locks.decide(*txn, decided);
-    let prepared = release(state, txn).expect("the transaction is prepared, as checked above");
-    let commit = Commit { shard: context.shard, txn: *txn, branch, time };
-    let outcome = write(state, &commit, &prepared, |revision| {
-        encode_inline(&match response {
+    let mut parts = prepared.parts().iter().peekable();
+    for ((member, branch), (Requester { caller, request, claim }, reply)) in members {
+        let context = &Context { caller: *caller, owner: prepared.owner, ..*context };
+        while let Some(part) = parts.next_if(|part| part.member <= member) {
+            write(state, context, txn, part, &branches)?;
+        }
+        let revision = state.header().revision;
+        let outcome = encode(&match reply {
             CommitReply::Results(results) => {
-                let results = results.clone();
-                Outcome::Committed { revision, time, succeeded, results }
+                let succeeded = branch == Branch::Then;
+                Outcome::Committed { revision, time, succeeded, results: results.clone() }
             }
             CommitReply::Function(ran) => {
                 Outcome::of_call(ran.end.clone(), revision, ran.fuel, ran.writes)
             }
-        })
-    })?;
-    let called = match response {
-        CommitReply::Function(ran) => ran.called(),
-        CommitReply::Results(_) => None,
-    };
-    Ok(Effect::Done { outcome, called })
+        });
+        if let Some(claim) = claim {
+            idempotency::store(state, context, claim, &outcome)?;
+        }
+        let sessions = &mut state.resident_mut().sessions;
+        // An earlier member may have advanced the session's window.
+        if let Some(id) = request.filter(|id| sessions.status(id, caller) == RequestStatus::New) {
+            sessions.keep(&id, time, outcome[..].into());
+        }
+        outcomes.push((member, outcome));
+    }
+    let decision = Decision::Commit { branches, prepare_ids, time };
+    state.resident_mut().locks.decide(txn, decision.clone());
+    Ok(Outcome::Decided(decision, outcomes).into())
 }
 
-/// True if the alias now resolves to a different component from the one that the cross-shard call
-/// ran. The check runs while all locks are held, so it is atomic with the function's reads.
-fn has_alias_changed(view: &impl View, ran: &FunctionRun) -> Result<bool, HostError> {
-    let is_skipped = is_injected(Bug::OldComponent);
-    let meant = resolve(view, &ran.named, &ran.key)?.map(|resolved| resolved.component);
-    Ok(!is_skipped && meant != Some(ran.component))
+/// Returns the outcome of a request that must not commit. All locks are held at this point, so the
+/// check of a call's alias is atomic with the function's reads.
+fn check<S: State>(
+    state: &S,
+    context: &Context,
+    requester: &Requester,
+    reply: &CommitReply,
+) -> Result<Option<Bytes>, HostError> {
+    let refused = |refusal| Ok(Some(encode(&Outcome::Refused(refusal))));
+    match requester.request.map(|id| state.resident().sessions.status(&id, &requester.caller)) {
+        Some(RequestStatus::Repeat(outcome)) => return Ok(Some(Bytes::from_owner(outcome))),
+        Some(RequestStatus::Expired) => return refused(Refusal::SequenceExpired),
+        Some(RequestStatus::NoSession) => return refused(Refusal::SessionUnknown),
+        Some(RequestStatus::New) | None => {}
+    }
+    if let Some(claim) = requester.claim.as_ref().filter(|_| !is_injected(Bug::UncheckedDecision))
+        && let Some(outcome) = idempotency::check(state, context, claim, true)?
+    {
+        return Ok(Some(encode(&outcome)));
+    }
+    if let CommitReply::Function(ran) = reply
+        && resolve(state, &ran.named, &ran.key)?.map(|it| it.component) != Some(ran.component)
+        && !is_injected(Bug::OldComponent)
+    {
+        return refused(Refusal::ComponentChanged);
+    }
+    Ok(None)
 }
 
-/// Aborts an attempt that has no decision on this shard. Releases its locks and keeps a record of
-/// the abort for as long as a late prepare could still be accepted.
-pub fn abandon<S: State>(state: &mut S, context: &Context, txn: &TxnId) {
-    if state.resident().locks.decision(txn).is_some() {
-        return;
+/// Aborts an undecided attempt. Releases its locks and keeps a record of the abort for as long as a
+/// late prepare could still be accepted.
+fn abort<S: State>(
+    state: &mut S,
+    context: &Context,
+    txn: TxnId,
+    outcomes: Vec<(u16, Bytes)>,
+) -> Effect {
+    release(state, &txn);
+    if !Locks::is_too_old(&txn, context.time) {
+        state.resident_mut().locks.decide(txn, Decision::Abort);
     }
-    release(state, txn);
-    if !Locks::is_too_old(txn, context.time) {
-        state.resident_mut().locks.decide(*txn, Decision::Abort);
-    }
+    Outcome::Decided(Decision::Abort, outcomes).into()
 }
 
 /// Applies a decision made by the coordinator's shard.
@@ -105,20 +144,18 @@ pub fn finish<S: State>(
     context: &Context,
     finish: &Finish,
 ) -> Result<Effect, HostError> {
-    let Finish { txn, prepare_id, branch, time } = finish;
-    let prepared = state.resident().locks.prepared(txn);
-    let counts = prepared
-        .is_some_and(|held| prepare_id.is_none_or(|prepare_id| prepare_id == held.prepare_id));
-    let prepared = counts.then(|| release(state, txn)).flatten();
-    Ok(match (prepared, branch) {
-        (Some(prepared), Some(branch)) => {
-            let time = time.filter(|_| !is_injected(Bug::OwnTimes)).unwrap_or(context.time);
-            let commit = Commit { shard: context.shard, txn: *txn, branch: *branch, time };
-            let outcome = write(state, &commit, &prepared, |_| encode_inline(&Outcome::Finished))?;
-            Effect::Done { outcome, called: None }
+    let Finish { txn, prepare_id, branches, time } = finish;
+    let held = state.resident().locks.prepared(txn);
+    if held.is_some_and(|held| prepare_id.is_none_or(|id| id == held.prepare_id))
+        && let Some(prepared) = release(state, txn)
+    {
+        let time = time.filter(|_| !is_injected(Bug::OwnTimes)).unwrap_or(context.time);
+        let context = &Context { time, owner: prepared.owner, ..*context };
+        for part in prepared.parts() {
+            write(state, context, *txn, part, branches)?;
         }
-        _ => Outcome::Finished.into(),
-    })
+    }
+    Ok(Outcome::Finished.into())
 }
 
 /// Discards decisions that every shard has applied.
@@ -137,32 +174,21 @@ fn release<S: State>(state: &mut S, txn: &TxnId) -> Option<Arc<PendingPrepare>> 
     Some(released)
 }
 
-/// One shard's commit of a cross-shard transaction.
-struct Commit {
-    shard: ShardId,
-    txn: TxnId,
-    branch: Branch,
-    time: Timestamp,
-}
-
-/// Applies the committed operations of `part`.
+/// Applies the committed branch of `part`, if any. The context's time is the commit time.
 fn write<S: State>(
     state: &mut S,
-    commit: &Commit,
-    prepared: &PendingPrepare,
-    outcome: impl FnOnce(Revision) -> ByteView,
-) -> Result<ByteView, HostError> {
-    let Commit { shard, txn, branch, time } = *commit;
-    let PendingPrepare { part, owner, .. } = prepared;
-    let operations = match branch {
-        Branch::Then => &part.then[..],
-        Branch::Otherwise => part.otherwise.as_deref().unwrap_or_default(),
-    };
-    let mut writer = Writer::begin(state).committed_at(time).owned_by(*owner);
-    for operation in operations {
-        if let Operation::Write(write) = operation {
-            writer.write(write)?;
-        }
+    context: &Context,
+    txn: TxnId,
+    part: &Part,
+    branches: &[Option<Branch>],
+) -> Result<(), HostError> {
+    let Some(Some(branch)) = branches.get(usize::from(part.member)) else { return Ok(()) };
+    let mut writer = Writer::begin(state).committed_at(context.time).owned_by(context.owner);
+    for write in writes_of(branch.of(&part.transact)) {
+        writer.write(write)?;
     }
-    Ok(writer.finish(shard, || Cause::CrossShard { txn }, outcome))
+    let txn = TxnId { nonce: txn.nonce.wrapping_add(part.member.into()), ..txn };
+    let cause = || Cause::CrossShard { txn, caller: part.caller, function: part.function.clone() };
+    writer.finish(context.shard, cause, |_| ByteView::default());
+    Ok(())
 }

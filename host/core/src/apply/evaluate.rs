@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::access::Tenant;
 use crate::apply::context::Context;
 use crate::apply::guard::GuardedView;
-use crate::apply::scope::call_with_authority;
+use crate::apply::scope::call_in_scope;
 use crate::function::{Call, CallInput, CallResult, Functions};
 use crate::ids::{ComponentHash, ComponentRef, Fuel, Revision};
 use crate::key::Key;
@@ -41,6 +41,7 @@ pub(crate) fn evaluate(
         function,
         args,
         key: call.key.as_bytes(),
+        cross_shard: call.scope.cross_shard,
         shard: Some(shard),
         router,
         revision: Some(revision),
@@ -53,12 +54,13 @@ pub(crate) fn evaluate(
         quantum: context.quantum,
     };
     if locks.is_free() {
-        let called = call_with_authority(functions, view, &input, call, deployer, authority)?;
+        let called = call_in_scope(functions, view, &input, call, deployer, authority)?;
         return Ok(Ok((component, called)));
     }
     let view = GuardedView::new(view, locks);
-    let called = call_with_authority(functions, &view, &input, call, deployer, authority)?;
-    Ok(match view.met(&called.writes) {
+    let called = call_in_scope(functions, &view, &input, call, deployer, authority)?;
+    let by = locks.reserver(context.priority, called.writes.iter()).or(view.met(&called.writes));
+    Ok(match by.filter(|_| !called.is_on_wrong_path()) {
         Some(by) => Err(Refusal::Locked { by }),
         None => Ok((component, called)),
     })

@@ -18,12 +18,11 @@ use byteview::ByteView;
 
 use crate::access::is_within_share;
 use crate::apply::context::Context;
-use crate::apply::decide::abandon;
 use crate::apply::writer::Writer;
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::codec::{decode, encode};
-use crate::entry::{Claim, Command, Fingerprint, Outcome};
+use crate::entry::{Command, Outcome};
 use crate::ids::{Owner, Timestamp};
 use crate::key::{Key, Kind};
 use crate::limits::{
@@ -32,7 +31,7 @@ use crate::limits::{
 };
 use crate::refusal::Refusal;
 use crate::state::{Internal, State};
-use crate::transaction::WriteOp;
+use crate::transaction::{Claim, Fingerprint, WriteOp};
 use crate::view::{HostError, View};
 
 const READING: &str = "reading an idempotency key";
@@ -47,18 +46,15 @@ pub fn respond<S: State>(
     claim: &Claim,
     command: &Command,
 ) -> Result<Option<Outcome>, HostError> {
-    let is_bind = matches!(command, Command::Bind { .. });
-    let shard = context.router.shard_of_hash(if is_bind { claim.home() } else { claim.anchor });
-    let outcome = match command {
-        _ if shard != context.shard => Some(Outcome::Refused(Refusal::WrongShard { shard })),
-        Command::Bind { retention_ms } => Some(bind(state, context, claim, *retention_ms)?),
-        Command::Decide(_) if is_injected(Bug::UncheckedDecision) => None,
-        _ => check(state, context, claim, command)?,
-    };
-    if let (Some(_), Command::Decide(decide)) = (&outcome, command) {
-        abandon(state, context, &decide.txn);
+    let shard = context.router.shard_of_hash(claim.home());
+    match command {
+        Command::Bind { .. } if shard != context.shard => {
+            Ok(Some(Outcome::Refused(Refusal::WrongShard { shard })))
+        }
+        Command::Bind { retention_ms } => bind(state, context, claim, *retention_ms).map(Some),
+        Command::Recall | Command::Conclude(_) => check(state, context, claim, false),
+        _ => check(state, context, claim, true),
     }
-    Ok(outcome)
 }
 
 /// Stores the outcome of a command that ran, if it is a commit or a function's own result.
@@ -131,12 +127,17 @@ fn bind<S: State>(
     Ok(Outcome::Bound { anchor, expires })
 }
 
-fn check(
+/// Returns the outcome of a request whose key is used, or cannot be used if it `commits`.
+pub fn check(
     view: &impl View,
     context: &Context,
     claim: &Claim,
-    command: &Command,
+    commits: bool,
 ) -> Result<Option<Outcome>, HostError> {
+    let shard = context.router.shard_of_hash(claim.anchor);
+    if shard != context.shard {
+        return Ok(Some(Outcome::Refused(Refusal::WrongShard { shard })));
+    }
     let mut stored = load(view, context, claim)?;
     if let (None, Some(earlier)) = (&stored, claim.before_access_control()) {
         stored = load(view, context, &earlier)?;
@@ -152,7 +153,7 @@ fn check(
             return Ok(Some(Outcome::Repeated { outcome, result }));
         }
         Some(_) => Refusal::IdempotencyMismatch,
-        None if matches!(command, Command::Recall | Command::Conclude(_)) => return Ok(None),
+        None if !commits => return Ok(None),
         // The key may have been bound to another shard since then.
         None if claim.expires <= context.time => Refusal::IdempotencyExpired,
         None if has_capacity(view, claim.owner)? => return Ok(None),

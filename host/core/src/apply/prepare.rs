@@ -1,96 +1,182 @@
-//! Applies the first step of a cross-shard transaction: validate, lock and vote.
+//! Applies the first steps of a group of cross-shard transactions: reserve, validate, lock, vote.
 //!
-//! Guarantees that duplicate, late and obsolete prepares have no effect, and that an accepted
-//! prepare can always be committed.
+//! Guarantees that duplicate, late and obsolete steps have no effect, that an accepted part can
+//! always be committed, and that no part is refused because of the others in its group.
 
 use std::collections::BTreeMap;
 
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
+use crate::apply::quotas::{GroupGrowth, writes_of};
+use crate::apply::reads;
 use crate::apply::timer_writes::check_share;
 use crate::apply::transact::check_grants;
-use crate::apply::{quotas, reads};
+use crate::bug::{Bug, is_injected};
+use crate::codec::encoded_len;
 use crate::entry::Outcome;
-use crate::ids::Version;
+use crate::ids::{Owner, TxnId, Version};
 use crate::key::Key;
-use crate::limits::RESULTS_BYTES_MAX;
+use crate::limits::{GROUP_BYTES_MAX, RESULTS_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::state::State;
-use crate::transaction::{Operation, OperationResult, Transact, WriteOp, got_bytes};
-use crate::two_phase::{Locks, PendingPrepare, Prepare, Vote};
+use crate::transaction::{Operation, OperationResult, Transact, WriteOp, got_bytes, read_keys};
+use crate::two_phase::{
+    LockSet, Locks, Part, PartVote, PendingPrepare, Prepare, RangeDigest, Reserve, Stage, Vote,
+};
 use crate::view::{HostError, Record, View};
 
-/// Validates this shard's part of the transaction, locks its keys and votes.
+/// Adds a reservation, whether or not it conflicts with others.
+pub fn reserve<S: State>(state: &mut S, context: &Context, reserve: &Reserve) -> Effect {
+    let Reserve { txn, owner, priority, mut locks } = reserve.clone();
+    if let Some(held) = state.resident().locks.prepared(&txn) {
+        if held.is_prepared() {
+            return Refusal::AttemptOver.into();
+        }
+        locks.merge(held.locks.clone());
+    }
+    let held = hold(state, context, txn, owner, locks, Stage::Reserved { priority });
+    held.map_or_else(Effect::from, |_| Outcome::Ticked.into())
+}
+
+/// Votes on each part, and locks the keys of those that it accepts.
 pub fn prepare<S: State>(
     state: &mut S,
     context: &Context,
     prepare: &Prepare,
 ) -> Result<Effect, HostError> {
-    let Prepare { txn, ref part, owner } = *prepare;
-    let txn = &txn;
-    let checked = part.check().and_then(|()| context.check_transact(part));
-    if let Err(refusal) = checked.and_then(|()| part.check_cross_shard()) {
-        return Ok(refusal.into());
+    if let Some(held) = state.resident().locks.prepared(&prepare.txn)
+        && let Stage::Prepared { votes, .. } = &held.stage
+    {
+        let vote = Vote { prepare_id: held.prepare_id, parts: votes.clone() };
+        return Ok(Outcome::Prepared(vote).into());
     }
-    let locks = &state.resident().locks;
-    if let Some(prepared) = locks.prepared(txn) {
-        let prepare_id = prepared.prepare_id;
-        return vote(state, part, prepare_id);
-    }
-    if context.shard == txn.coordinator {
-        if locks.decision(txn).is_some() || Locks::is_too_old(txn, context.time) {
-            return Ok(Refusal::AttemptOver.into());
+    let mut locks = LockSet::default();
+    let mut parts = vec![];
+    let mut votes = vec![];
+    let mut growth = GroupGrowth::new(state);
+    let mut leases = 0;
+    let mut bytes = 0;
+    for part in &prepare.parts {
+        let wanted = part.locks();
+        let mut vote = match check(state, context, prepare, part, &wanted)? {
+            Some(rejected) => rejected,
+            None => vote(state, part)?,
+        };
+        let more = part.transact.leases();
+        let has_leases =
+            more == 0 || check_grants(state.resident(), prepare.owner, leases + more).is_ok();
+        if !votes.is_empty() && (bytes + encoded_len(&vote) > GROUP_BYTES_MAX || !has_leases) {
+            vote = PartVote::Deferred;
         }
-        if !locks.has_capacity_for_decision() {
-            return Ok(Refusal::TooManyPrepared.into());
+        if matches!(vote, PartVote::Yes { .. }) {
+            if let Some(rejected) = growth.admit(context, &part.transact)? {
+                vote = rejected;
+            } else {
+                leases += more;
+                locks.merge(wanted);
+                parts.push(part.clone());
+            }
+        }
+        bytes += encoded_len(&vote);
+        votes.push(vote);
+    }
+    drop(growth);
+    let stage = Stage::Prepared { parts, votes: votes.clone() };
+    Ok(match hold(state, context, prepare.txn, prepare.owner, locks, stage) {
+        Ok(prepare_id) => Outcome::Prepared(Vote { prepare_id, parts: votes }).into(),
+        Err(refusal) => refusal.into(),
+    })
+}
+
+/// Replaces the locks of an attempt. Returns their prepare id.
+fn hold<S: State>(
+    state: &mut S,
+    context: &Context,
+    txn: TxnId,
+    owner: Owner,
+    locks: LockSet,
+    stage: Stage,
+) -> Result<u64, Refusal> {
+    let mut header = state.header();
+    header.last_prepare_id += 1;
+    let pending = PendingPrepare { prepare_id: header.last_prepare_id, owner, locks, stage };
+    let all = &mut state.resident_mut().locks;
+    let is_coordinator = context.shard == txn.coordinator;
+    if is_coordinator && (all.decision(&txn).is_some() || Locks::is_too_old(&txn, context.time)) {
+        return Err(Refusal::AttemptOver);
+    }
+    if (is_coordinator && !all.has_capacity_for_decision()) || !all.admits(&pending) {
+        return Err(Refusal::TooManyPrepared);
+    }
+    header.prepared += u64::from(all.release(&txn).is_none());
+    all.prepare(txn, pending);
+    state.set_header(header);
+    Ok(header.last_prepare_id)
+}
+
+/// Returns the vote on a part that is invalid, blocked or stale.
+fn check<S: State>(
+    state: &S,
+    context: &Context,
+    prepare: &Prepare,
+    part: &Part,
+    wanted: &LockSet,
+) -> Result<Option<PartVote>, HostError> {
+    let Prepare { txn, owner, priority, .. } = *prepare;
+    let transact = &part.transact;
+    // The runtime has enforced the limits of a call.
+    let checked = if part.function.is_some() { Ok(()) } else { transact.check() }
+        .and_then(|()| context.check_transact(transact))
+        .and_then(|()| context.check_shard(part.keys.iter().map(|(key, _)| key)))
+        .and_then(|()| transact.check_cross_shard());
+    if let Err(refusal) = checked {
+        return Ok(Some(PartVote::Refused(refusal)));
+    }
+    if let Some((by, key)) = state.resident().locks.blocks_attempt(txn, priority, wanted) {
+        return Ok(Some(PartVote::Locked(by, key)));
+    }
+    for (key, revision) in part.keys.iter().filter(|_| !is_injected(Bug::StaleCallReads)) {
+        if state.get(key)?.map(|record| record.mod_revision) != *revision {
+            return Ok(Some(PartVote::Stale));
         }
     }
-    if let Some(by) = locks.blocks(part) {
-        return Ok(Refusal::Locked { by }.into());
-    }
-    if !locks.admits(owner, part) {
-        return Ok(Refusal::TooManyPrepared.into());
-    }
-    if let Err(refusal) = check_grants(state.resident(), owner, part.leases()) {
-        return Ok(refusal.into());
-    }
-    if let Some(refusal) = check_share(state, owner, quotas::writes_of(&part.then))? {
-        return Ok(refusal.into());
-    }
-    let prepare_id = state.header().last_prepare_id + 1;
-    let effect = vote(state, part, prepare_id)?;
-    if matches!(effect, Effect::Reply { outcome: Outcome::Prepared(_), .. }) {
-        if let Some(refusal) = quotas::check_prepare(state, context, part)? {
-            return Ok(refusal.into());
+    for (range, expected) in &part.ranges {
+        let mut found = RangeDigest::default();
+        state.scan(range, false, &mut |key, record| {
+            found.add(key, record.mod_revision);
+            found.keys <= expected.keys
+        })?;
+        if found != *expected {
+            return Ok(Some(PartVote::Stale));
         }
-        let pending = PendingPrepare { prepare_id, part: part.clone(), owner };
-        state.resident_mut().locks.prepare(*txn, pending);
-        let mut header = state.header();
-        (header.last_prepare_id, header.prepared) = (prepare_id, header.prepared + 1);
-        state.set_header(header);
     }
-    Ok(effect)
+    // A timer that fires is a condition of its call, and recording its run is always allowed.
+    let is_counted = |write: &&WriteOp| {
+        matches!(write, WriteOp::Delete { .. })
+            || read_keys(&transact.reads).next() != Some(write.key())
+    };
+    let over_share = check_share(state, owner, writes_of(&transact.then).filter(is_counted))?;
+    let refusal = check_grants(state.resident(), owner, transact.leases()).err().or(over_share);
+    Ok(refusal.map(PartVote::Refused))
 }
 
 /// Votes yes with the result of each operation, or no with the conflicts.
-fn vote<S: State>(state: &S, part: &Transact, prepare_id: u64) -> Result<Effect, HostError> {
+fn vote<S: State>(state: &S, part: &Part) -> Result<PartVote, HostError> {
     let revision = state.header().revision;
-    let Transact { reads, then, otherwise, return_values } = part;
+    let Transact { reads, then, otherwise, return_values } = &part.transact;
     let conflicts = match reads::check(state, state.resident(), revision, reads, *return_values)? {
         Ok(conflicts) => conflicts,
-        Err(refusal) => return Ok(refusal.into()),
+        Err(refusal) => return Ok(PartVote::Refused(refusal)),
     };
-    if !conflicts.is_empty() && otherwise.is_none() {
-        return Ok(Outcome::Conflict { revision, conflicts }.into());
+    let reads_hold = conflicts.is_empty();
+    if !reads_hold && otherwise.is_none() {
+        return Ok(PartVote::Conflict { revision, conflicts });
     }
-    let then = results(state, then)?;
+    let then = results(state, if part.function.is_some() { &[] } else { then })?;
     let otherwise = results(state, otherwise.as_deref().unwrap_or_default())?;
     Ok(match (then, otherwise) {
-        (Ok(then), Ok(otherwise)) => {
-            let reads_hold = conflicts.is_empty();
-            Outcome::Prepared(Vote { prepare_id, reads_hold, then, otherwise }).into()
-        }
-        (Err(refusal), _) | (_, Err(refusal)) => refusal.into(),
+        (Ok(then), Ok(otherwise)) => PartVote::Yes { reads_hold, then, otherwise },
+        (Err(refusal), _) | (_, Err(refusal)) => PartVote::Refused(refusal),
     })
 }
 

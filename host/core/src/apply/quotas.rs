@@ -17,10 +17,14 @@ use crate::key::{Key, Pattern, Value, is_internal};
 use crate::refusal::{QuotaUnit, Refusal};
 use crate::state::{Amount, CatalogItem, Quota, QuotaLimit, State};
 use crate::transaction::{Operation, Transact, WriteOp};
+use crate::two_phase::{Branch, PartVote};
 use crate::view::HostError;
 
 /// The increase in quota usage caused by writes, by prefix.
 type Growth<'a> = BTreeMap<&'a [u8], Amount>;
+
+/// The last value written to each key, or `None` if it was deleted.
+type Written<'a> = BTreeMap<&'a Key, Option<&'a Value>>;
 
 /// Adds a quota, changes its limit, or removes the quota.
 pub fn set<S: State>(
@@ -64,21 +68,63 @@ pub fn check<'a, S: State>(
     if state.resident().quotas.is_empty() {
         return Ok(None);
     }
-    check_growth(state, context, &growth(state, writes)?)
+    check_growth(state, context, &growth(state, &Written::new(), writes)?)
 }
 
-/// Returns a refusal unless every branch of the transaction being prepared is within quota, since
-/// the branch taken depends on other shards.
-pub fn check_prepare<S: State>(
-    state: &S,
-    context: &Context,
-    part: &Transact,
-) -> Result<Option<Refusal>, HostError> {
-    check_growth(state, context, &growth_of_prepare(state, part, &|_| true)?)
+/// The quota usage that the parts of a prepare will add.
+pub struct GroupGrowth<'s, 'a, S> {
+    state: &'s S,
+    written: Written<'a>,
+    total: Growth<'s>,
+}
+
+impl<'s, 'a, S: State> GroupGrowth<'s, 'a, S> {
+    pub fn new(state: &'s S) -> Self {
+        Self { state, written: Written::new(), total: Growth::new() }
+    }
+
+    /// Adds the next part if it is within quota, and otherwise returns the vote on it.
+    pub fn admit(
+        &mut self,
+        context: &Context,
+        part: &'a Transact,
+    ) -> Result<Option<PartVote>, HostError> {
+        if self.state.resident().quotas.is_empty() {
+            return Ok(None);
+        }
+        let own = self.of(part, &|_| true)?;
+        if let Some(refusal) = check_growth(self.state, context, &own)? {
+            return Ok(Some(PartVote::Refused(refusal)));
+        }
+        let mut total = self.total.clone();
+        merge(&mut total, own.clone(), Amount::plus);
+        if check_growth(self.state, context, &total)?.is_some() {
+            return Ok(Some(PartVote::Deferred));
+        }
+        self.add(part, own);
+        Ok(None)
+    }
+
+    /// Returns the growth of the larger branch, since the branch taken depends on other shards.
+    fn of(&self, part: &Transact, matters: &dyn Fn(&Key) -> bool) -> Result<Growth<'s>, HostError> {
+        let of = |branch: Branch| {
+            let writes = writes_of(branch.of(part)).filter(|write| matters(write.key()));
+            growth(self.state, &self.written, writes)
+        };
+        let mut most = of(Branch::Then)?;
+        merge(&mut most, of(Branch::Otherwise)?, Amount::at_least);
+        Ok(most)
+    }
+
+    /// Only calls write a key again within a group, and they have a single branch.
+    fn add(&mut self, part: &'a Transact, growth: Growth<'s>) {
+        merge(&mut self.total, growth, Amount::plus);
+        self.written.extend(last_values(writes_of(&part.then)));
+    }
 }
 
 /// Returns only the write operations.
-pub fn writes_of(operations: &[Operation]) -> impl Iterator<Item = &WriteOp> {
+pub fn writes_of(operations: &[Operation]) -> impl Iterator<Item = &WriteOp> + Clone {
     operations.iter().filter_map(|operation| match operation {
         Operation::Write(write) => Some(write),
         _ => None,
@@ -111,7 +157,11 @@ fn check_growth<S: State>(
     };
     let mut reserved = Growth::new();
     for (_, prepared) in resident.locks.all_prepared() {
-        merge(&mut reserved, growth_of_prepare(state, &prepared.part, &matters)?, Amount::plus);
+        let mut group = GroupGrowth::new(state);
+        for part in prepared.parts() {
+            group.add(&part.transact, group.of(&part.transact, &matters)?);
+        }
+        merge(&mut reserved, group.total, Amount::plus);
     }
     Ok(refusal_with(&|prefix| reserved.get(prefix).copied().unwrap_or_default()))
 }
@@ -130,23 +180,13 @@ fn refusal(quota: &Quota, context: &Context, reserved: Amount, more: Amount) -> 
 
 fn growth<'s, 'a, S: State>(
     state: &'s S,
+    earlier: &Written<'_>,
     writes: impl Iterator<Item = &'a WriteOp>,
 ) -> Result<Growth<'s>, HostError> {
     let quotas = &state.resident().quotas;
-    if quotas.is_empty() {
-        return Ok(Growth::new());
-    }
-    let mut last: BTreeMap<&Key, Option<&Value>> = BTreeMap::new();
-    for write in writes {
-        match write {
-            WriteOp::Set { key, value, .. } => last.insert(key, Some(value)),
-            WriteOp::Delete { key } => last.insert(key, None),
-            WriteOp::Expire { .. } => None,
-        };
-    }
     let mut added = Growth::new();
     let mut removed = Growth::new();
-    for (key, value) in last {
+    for (key, value) in last_values(writes) {
         let over = quotas.over(key.as_bytes());
         if over.is_empty() || is_internal(key.as_bytes()) {
             continue;
@@ -155,7 +195,10 @@ fn growth<'s, 'a, S: State>(
             let amount = Amount::of(key.as_bytes(), value);
             over.iter().map(move |quota| (quota.prefix.begin(), amount))
         };
-        let before = state.get(key)?.map(|record| record.value);
+        let before = match earlier.get(key) {
+            Some(value) => value.cloned(),
+            None => state.get(key)?.map(|record| record.value),
+        };
         merge(&mut removed, of_each(before.as_ref()), Amount::plus);
         merge(&mut added, of_each(value), Amount::plus);
     }
@@ -163,16 +206,14 @@ fn growth<'s, 'a, S: State>(
     Ok(added)
 }
 
-fn growth_of_prepare<'s, S: State>(
-    state: &'s S,
-    part: &Transact,
-    matters: &dyn Fn(&Key) -> bool,
-) -> Result<Growth<'s>, HostError> {
-    let of = |branch| growth(state, writes_of(branch).filter(|write| matters(write.key())));
-    let mut most = of(&part.then)?;
-    let otherwise = of(part.otherwise.as_deref().unwrap_or_default())?;
-    merge(&mut most, otherwise, Amount::at_least);
-    Ok(most)
+fn last_values<'a>(writes: impl Iterator<Item = &'a WriteOp>) -> Written<'a> {
+    let mut last = Written::new();
+    last.extend(writes.filter_map(|write| match write {
+        WriteOp::Set { key, value, .. } => Some((key, Some(value))),
+        WriteOp::Delete { key } => Some((key, None)),
+        WriteOp::Expire { .. } => None,
+    }));
+    last
 }
 
 fn merge<'a>(

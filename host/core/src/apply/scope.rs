@@ -1,5 +1,4 @@
-//! Enforces the scope of a call: its key scope and, if the call is restricted to a single tag, that
-//! restriction.
+//! Enforces the key scope of a call. Out of scope: its tag, which the runtime enforces.
 //!
 //! The scope comes from the log entry or the alias, so all replicas agree. An out-of-scope read
 //! returns nothing and causes the call to fault. Guarantees that out-of-scope keys are neither
@@ -13,27 +12,15 @@ use crate::apply::timer_writes::{adopt, is_timer};
 use crate::bug::{Bug, is_injected};
 use crate::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
 use crate::key::{Key, KeyRange, Pattern};
-use crate::placement::{is_descriptor_key, range_tag, tag};
 use crate::state::{Authority, KeyLimit};
 use crate::view::{Components, HostError, Record, View};
 
 /// Runs the function of `call` within the call's scope. If the call has no key scope, it is limited
-/// to the keys that the component's `deployer` may access.
+/// to the keys that the component's `deployer` may access. A timer's `authority` also limits it.
 ///
 /// # Errors
 /// Fails only on a local error. A scope violation is returned as a fault in the result.
 pub fn call_in_scope(
-    functions: &dyn Functions,
-    view: &dyn View,
-    input: &CallInput<'_>,
-    call: &Call,
-    deployer: Option<&Tenant>,
-) -> Result<CallResult, HostError> {
-    call_with_authority(functions, view, input, call, deployer, None)
-}
-
-/// Like [`call_in_scope`]. If a timer makes the call, its `authority` also limits the key scope.
-pub(super) fn call_with_authority(
     functions: &dyn Functions,
     view: &dyn View,
     input: &CallInput<'_>,
@@ -48,13 +35,12 @@ pub(super) fn call_with_authority(
     if let Some((read, write)) = &narrowed {
         (keys, writable) = (Some(&read[..]), Some(&write[..]));
     }
-    let tag = call.scope.single_tag.then(|| tag(call.key.as_bytes()));
-    let (mut called, mut fault) = if keys.is_none() && tag.is_none() {
+    let (mut called, mut fault) = if keys.is_none() {
         (functions.call(view, input)?, None)
     } else {
-        let scoped = ScopedView { view, keys, tag, violation: RefCell::default() };
+        let scoped = ScopedView { view, keys, violation: RefCell::default() };
         let called = functions.call(&scoped, input)?;
-        let writes = ScopedView { view, keys: writable, tag, violation: RefCell::default() };
+        let writes = ScopedView { view, keys: writable, violation: RefCell::default() };
         let mut written = called.writes.iter().filter(|write| !is_timer(write));
         let written = written.find_map(|write| writes.key_fault(write.key()));
         (called, scoped.violation.into_inner().or(written))
@@ -91,27 +77,18 @@ pub(super) fn intersect(limit: &[Pattern], scope: Option<&[Pattern]>) -> Vec<Pat
 struct ScopedView<'a> {
     view: &'a dyn View,
     keys: Option<&'a [Pattern]>,
-    tag: Option<&'a [u8]>,
     violation: RefCell<Option<GuestFault>>,
 }
 
 impl ScopedView<'_> {
-    /// Returns the fault that accessing `keys` would cause, if any. If `tag` is set, all the keys
-    /// have that tag.
-    fn fault(&self, keys: Pattern, tag: Option<&[u8]>) -> Option<GuestFault> {
-        if self.keys.is_some_and(|scope| !scope.iter().any(|allowed| allowed.includes(&keys))) {
-            return Some(GuestFault::OutOfScope { keys });
-        }
-        (self.tag.is_some() && self.tag != tag).then_some(GuestFault::OtherTag { keys })
+    /// Returns the fault that accessing `keys` would cause, if any.
+    fn fault(&self, keys: Pattern) -> Option<GuestFault> {
+        let is_allowed = self.keys.is_none_or(|scope| scope.iter().any(|it| it.includes(&keys)));
+        (!is_allowed).then_some(GuestFault::OutOfScope { keys })
     }
 
     fn key_fault(&self, key: &Key) -> Option<GuestFault> {
-        // A shard's table descriptors are shared by all of its tags.
-        let is_shared = is_descriptor_key(key.as_bytes());
-        self.fault(
-            Pattern::of_key(key),
-            if is_shared { self.tag } else { Some(tag(key.as_bytes())) },
-        )
+        self.fault(Pattern::of_key(key))
     }
 
     /// Records the fault caused by a read, if any. Returns true if the read may proceed.
@@ -138,7 +115,7 @@ impl View for ScopedView<'_> {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
-        if range.is_empty() || !self.admit(self.fault(Pattern::around(range), range_tag(range))) {
+        if range.is_empty() || !self.admit(self.fault(Pattern::around(range))) {
             return Ok(());
         }
         self.view.scan(range, reverse, visit)

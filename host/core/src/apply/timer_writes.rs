@@ -8,9 +8,8 @@ use crate::access::is_within_share;
 use crate::codec::encoded_len;
 use crate::function::{Call, CallScope, GuestFault};
 use crate::ids::Owner;
-use crate::key::{Kind, Pattern};
+use crate::key::Kind;
 use crate::limits::{TIMERS_BYTES_MAX, TIMERS_MAX, TXN_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::placement::tag;
 use crate::refusal::{Refusal, Resource};
 use crate::state::{Amount, Authority, Internal, TimerChange, TimerId};
 use crate::transaction::WriteOp;
@@ -30,14 +29,12 @@ pub fn adopt(writes: &mut [WriteOp], call: &Call, authority: &Authority) -> Resu
     let mut bytes = 0;
     for write in writes {
         if let Some(change) = TimerChange::of(write) {
-            if call.scope.single_tag && tag(change.name().as_bytes()) != tag(call.key.as_bytes()) {
-                return Err(GuestFault::OtherTag { keys: Pattern::of_key(change.name()) });
-            }
             let component = call.component.clone();
             *write = match change {
                 TimerChange::Set(mut timer) => {
                     timer.call.component = component;
-                    timer.call.scope = CallScope { keys: None, ..call.scope.clone() };
+                    timer.call.scope =
+                        CallScope { keys: None, cross_shard: false, ..call.scope.clone() };
                     timer.authority.clone_from(authority);
                     timer.to_write()
                 }

@@ -2,7 +2,7 @@
 //!
 //! Guarantees that a timer never fires before its due time, and that the call's writes and the
 //! change to its timer share one revision, so each run takes effect exactly once. A run that meets
-//! a cross-shard lock or is preempted has no effect, and the timer remains due.
+//! a cross-shard lock, needs another shard or is preempted has no effect, and the timer remains due.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::codec::encode_inline;
 use crate::entry::Outcome;
-use crate::function::{Call, CallEndKind, CallScope, Functions};
+use crate::function::{Call, CallEndKind, Functions};
 use crate::ids::Owner;
 use crate::key::Key;
 use crate::limits::{TXN_OPS_MAX, VALUES_BEFORE_BYTES_MAX};
@@ -144,7 +144,7 @@ pub fn fire<S: State>(
     if hashes.is_some_and(|(then, now)| then != now) {
         effect = Refusal::ParametersChanged.into();
     } else if let Some(scope) = &run.scope {
-        let call = Call { scope: without_new_roles(scope.clone(), &timer), ..timer.call.clone() };
+        let call = timer.call_in(scope.clone());
         let firing = Firing { authority: &timer.authority, done: after(Ok(CallEndKind::Returned)) };
         effect = call::run(state, functions, context, &call, Some(&firing))?;
         if let Some(called) = effect.called_mut() {
@@ -152,7 +152,7 @@ pub fn fire<S: State>(
         }
     }
     let ended = match (&effect, effect.refusal()) {
-        (_, Some(Refusal::Locked { .. })) => return Ok(effect),
+        (_, Some(Refusal::Locked { .. } | Refusal::WrongPath { .. })) => return Ok(effect),
         (_, Some(Refusal::Preempted)) if !is_injected(Bug::FailPreempted) => return Ok(effect),
         (_, Some(refusal)) => Err(refusal.clone()),
         (Effect::Reply { called: Some(called), .. }, None) => Ok(called.ended.clone()),
@@ -170,14 +170,6 @@ fn parameters(
     let Some(resolved) = resolve(view, &call.component, &call.key)? else { return Ok(None) };
     let manifest = functions.manifest(view, &resolved.component)?;
     Ok(manifest.and_then(|it| Some(it.function(&call.function)?.parameters_hash())))
-}
-
-/// Removes the roles that the author has gained since it set the timer.
-fn without_new_roles(mut scope: CallScope, timer: &Timer) -> CallScope {
-    if let (Some(now), Some(then)) = (&mut scope.principal, &timer.call.scope.principal) {
-        now.roles.retain(|role| then.roles.contains(role));
-    }
-    scope
 }
 
 /// Applies the write, if any, that `write` returns for an existing timer.

@@ -50,6 +50,10 @@ pub fn run<S: State>(
         (false, Some(otherwise)) => otherwise,
         (false, None) => return Ok(Outcome::Conflict { revision, conflicts }.into()),
     };
+    let writes = quotas::writes_of(operations);
+    if let Some(by) = state.resident().locks.reserver(context.priority, writes) {
+        return Ok(Refusal::Locked { by }.into());
+    }
     let refused = check_leases(state.resident(), context, operations).err();
     if let Some(refusal) = refused.or(check_results(state, operations)?) {
         return Ok(refusal.into());

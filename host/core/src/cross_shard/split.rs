@@ -2,27 +2,24 @@
 //!
 //! Guarantees that each read and operation is assigned to one shard. A range that is not limited to
 //! one tag must be read on every shard. Range reads assert "unchanged since this revision", and
-//! revisions are per shard, so each shard gets its own read. All shards then participate in the
-//! commit, so such ranges are rejected in clusters with more than [`TXN_SHARDS_MAX`] shards. Out of
-//! scope: reading the range. The reader (a client or a function's [`ReadAhead`](super::ReadAhead))
-//! fetches a page from every shard concurrently; the merged result is complete up to the point
-//! where the earliest page ends.
+//! revisions are per shard, so each shard gets its own read.
 
 use std::collections::BTreeMap;
 
-use crate::ids::ShardId;
-use crate::limits::TXN_SHARDS_MAX;
+use crate::ids::{Caller, ShardId};
+use crate::limits::RESULTS_BYTES_MAX;
 use crate::placement::ShardRouter;
 use crate::refusal::Refusal;
-use crate::transaction::{Operation, Transact};
+use crate::transaction::{Operation, OperationResult, Transact, got_bytes};
+use crate::two_phase::{Branch, LockSet, Part};
 
 /// A transaction partitioned by shard.
 #[derive(Clone, Debug)]
 pub struct Split {
-    pub(super) parts: BTreeMap<ShardId, Transact>,
+    pub(super) parts: BTreeMap<ShardId, Part>,
     /// The shard of each operation. Results are returned in this order.
-    pub(super) then: Vec<ShardId>,
-    pub(super) otherwise: Vec<ShardId>,
+    then: Vec<ShardId>,
+    otherwise: Vec<ShardId>,
 }
 
 impl Split {
@@ -30,13 +27,18 @@ impl Split {
     pub fn new(router: &ShardRouter, transact: &Transact) -> Result<Self, Refusal> {
         transact.check()?;
         transact.check_cross_shard()?;
+        Self::unlimited(router, transact)
+    }
+
+    /// Like [`Self::new`], for the writes of a call, whose limits the runtime has enforced.
+    pub(super) fn unlimited(router: &ShardRouter, transact: &Transact) -> Result<Self, Refusal> {
         let mut split = Self { parts: BTreeMap::new(), then: vec![], otherwise: vec![] };
         for read in &transact.reads {
             let shard = read.shard(router).ok_or(Refusal::RangeAcrossShards)?;
             if shard.get() >= router.shards() {
                 return Err(Refusal::WrongShard { shard });
             }
-            split.part(shard, transact).reads.push(read.clone());
+            split.part(shard, transact).transact.reads.push(read.clone());
         }
         let home = |operation: &Operation| {
             operation
@@ -46,36 +48,51 @@ impl Split {
         };
         for operation in &transact.then {
             let shard = home(operation)?;
-            split.part(shard, transact).then.push(operation.clone());
+            split.part(shard, transact).transact.then.push(operation.clone());
             split.then.push(shard);
         }
         for operation in transact.otherwise.iter().flatten() {
             let shard = home(operation)?;
             let part = split.part(shard, transact);
-            part.otherwise.get_or_insert_default().push(operation.clone());
+            part.transact.otherwise.get_or_insert_default().push(operation.clone());
             split.otherwise.push(shard);
-        }
-        let shards = split.parts.len();
-        if shards > TXN_SHARDS_MAX {
-            return Err(Refusal::TooManyShards { shards: shards as u64 });
         }
         Ok(split)
     }
 
     /// Returns the part of the transaction that runs on `shard`. Every part has an else branch if
     /// the transaction does.
-    fn part(&mut self, shard: ShardId, whole: &Transact) -> &mut Transact {
-        self.parts.entry(shard).or_insert_with(|| Transact {
-            otherwise: whole.otherwise.as_ref().map(|_| vec![]),
-            return_values: whole.return_values,
-            ..Transact::default()
+    pub(super) fn part(&mut self, shard: ShardId, whole: &Transact) -> &mut Part {
+        self.parts.entry(shard).or_insert_with(|| {
+            let otherwise = whole.otherwise.as_ref().map(|_| vec![]);
+            let return_values = whole.return_values;
+            Part::new(Caller::LOCAL, Transact { otherwise, return_values, ..Transact::default() })
         })
     }
 
-    /// Adds `shard` as a participant, even if the transaction does not touch it.
-    pub fn with(mut self, shard: ShardId) -> Self {
-        self.parts.entry(shard).or_default();
-        self
+    /// Returns the locks that the transaction needs on each shard.
+    pub fn locks(&self) -> impl Iterator<Item = (ShardId, LockSet)> {
+        self.parts.iter().map(|(shard, part)| (*shard, part.locks()))
+    }
+
+    /// Returns the result of each operation of a branch, given each shard's results for both.
+    pub(super) fn results(
+        &self,
+        branch: Branch,
+        votes: BTreeMap<ShardId, (Vec<OperationResult>, Vec<OperationResult>)>,
+    ) -> Result<Vec<OperationResult>, Refusal> {
+        let mut by_shard = BTreeMap::new();
+        let mut bytes = 0;
+        for (shard, (then, otherwise)) in votes {
+            let results = if branch == Branch::Then { then } else { otherwise };
+            bytes += got_bytes(branch.of(&self.parts[&shard].transact), &results);
+            by_shard.insert(shard, results.into_iter());
+        }
+        if bytes > RESULTS_BYTES_MAX {
+            return Err(Refusal::ResultsTooLarge { bytes: bytes as u64 });
+        }
+        let order = if branch == Branch::Then { &self.then } else { &self.otherwise };
+        Ok(order.iter().filter_map(|shard| by_shard.get_mut(shard)?.next()).collect())
     }
 
     /// Returns all shards that participate in the transaction.

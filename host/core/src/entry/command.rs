@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Tenant;
 use crate::bug::{Bug, is_injected};
-use crate::entry::claim::Claim;
 use crate::entry::outcome::Outcome;
 use crate::function::Call;
 use crate::ids::{
@@ -22,8 +21,8 @@ use crate::limits::{BATCH_OPERATIONS_MAX, BATCH_READERS_MAX};
 use crate::state::{
     JobSpec, JobStep, LeaseImage, NewTimer, QuotaLimit, Retention, TimerId, TimerRun,
 };
-use crate::transaction::{Operation, Transact};
-use crate::two_phase::{Decide, Decision, Finish, Prepare};
+use crate::transaction::{Claim, Operation, Transact};
+use crate::two_phase::{Decide, Decision, Finish, Prepare, Reserve};
 use crate::view::Record;
 
 /// An entry in a shard's log: a command, plus every other input that determines its outcome.
@@ -164,6 +163,8 @@ pub enum Command {
     /// Sets the fuel limit of an alias, up to [`crate::limits::ALIAS_FUEL_MAX`]. `None` restores
     /// the default.
     LimitFuel { name: Name, limit: Option<Fuel> },
+    /// Queues for the locks of a cross-shard transaction. Proposed by nodes.
+    Reserve(Reserve),
 }
 
 impl Entry {
@@ -192,7 +193,7 @@ impl Command {
             Command::Release { .. } | Command::Bind { .. } | Command::Recall => true,
             Command::StartJob(_) | Command::CancelJob { .. } | Command::AdvanceJob(_) => true,
             Command::LimitFuel { .. } => true,
-            Command::FireTimer(_) => false,
+            Command::FireTimer(_) | Command::Reserve(_) => false,
         }
     }
 
@@ -256,6 +257,7 @@ impl fmt::Display for Command {
             Command::UploadPart(_) => "upload a part",
             Command::FinishUpload { .. } => "complete a multipart upload",
             Command::Prepare(_) => "prepare a cross-shard transaction",
+            Command::Reserve(_) => "reserve keys for a cross-shard transaction",
             Command::Decide(_) => "decide a cross-shard transaction",
             Command::Finish(_) => "finish a cross-shard transaction",
             Command::Bind { .. } => "bind an idempotency key",

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use byteview::ByteView;
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{encode_inline, take};
+use crate::codec::{decode, encode_inline, take};
 use crate::function::{CallEnd, GuestFault};
 use crate::ids::{ComponentHash, Fuel, ProfileId, Revision, SessionId, Timestamp, TxnId, Version};
 use crate::key::{Key, is_internal};
@@ -97,8 +97,8 @@ pub enum Outcome {
     },
     /// The shard locked the keys in its part of a cross-shard transaction and cast this vote.
     Prepared(Vote),
-    /// The decision on a cross-shard transaction.
-    Decided(Decision),
+    /// The decision on a group, and the encoded outcomes that this entry gave to its members.
+    Decided(Decision, Vec<(u16, Bytes)>),
     /// The decision was applied by this entry or an earlier one.
     Finished,
     /// Any leases that were due have expired; the entry had no other effect.
@@ -116,7 +116,7 @@ pub enum Outcome {
         /// True if timers remain, so that the command must be repeated.
         more: bool,
     },
-    /// The idempotency key is bound. The fields are those of [`crate::entry::Claim`].
+    /// The idempotency key is bound. The fields are those of [`crate::transaction::Claim`].
     Bound { anchor: u64, expires: Timestamp },
     /// An earlier request used the idempotency key; nothing was written.
     Repeated {
@@ -169,6 +169,14 @@ impl Outcome {
         bytes.get(1) == Some(&0)
     }
 
+    /// Returns the refusal in an encoded outcome, if it is one.
+    pub fn refusal_of(encoded: &[u8]) -> Option<Refusal> {
+        match Self::is_refusal(encoded).then(|| decode(encoded)) {
+            Some(Ok(Outcome::Refused(refusal))) => Some(refusal),
+            _ => None,
+        }
+    }
+
     /// True if an encoded outcome is a commit or a function's own result. Such outcomes contain no
     /// keys added by the host. Decodes only the header.
     pub fn is_result(encoded: &[u8]) -> bool {
@@ -191,6 +199,7 @@ impl Outcome {
         match self {
             Self::Returned { fuel, .. }
             | Self::Aborted { fuel, .. }
+            | Self::Refused(Refusal::WrongPath { fuel })
             | Self::Faulted { fuel, .. } => Some(*fuel),
             _ => None,
         }

@@ -14,7 +14,7 @@ use crate::transaction::{Read, check_read_set};
 /// A function call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
-    /// The routing key. The function may access only keys on the same shard.
+    /// The routing key. Unless the call may cross shards, it accesses only keys with this tag.
     pub key: Key,
     pub component: ComponentRef,
     /// The name of the exported function as written in WIT, such as `record-purchase`.
@@ -23,20 +23,20 @@ pub struct Call {
     pub args: Bytes,
     /// The call's preconditions. The function runs only if all of them hold.
     pub reads: Vec<Read>,
-    /// Set by the node that receives the call, which overwrites whatever the client sent.
+    /// Set by the node that receives the call, which keeps only the client's `cross_shard`.
     pub scope: CallScope,
 }
 
 /// The keys that a call may touch, and its principal. The scope is part of the log entry, so all
-/// replicas enforce the same restrictions. The default scope is unrestricted.
+/// replicas enforce the same restrictions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallScope {
     /// The alias's key scope from the access list; `None` allows every key.
     pub keys: Option<Vec<Pattern>>,
     /// The caller's name and roles; `None` if the caller is not in an access list.
     pub principal: Option<Box<CallerPrincipal>>,
-    /// True if the function may touch only keys that have the tag of [`Call::key`].
-    pub single_tag: bool,
+    /// True if the caller lets the function cross shards, even if it is not declared to.
+    pub cross_shard: bool,
 }
 
 impl Call {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::function::call::Call;
 use crate::function::fault::GuestFault;
 use crate::function::functions::CallEnd;
-use crate::function::statistics::FunctionStatistics;
+use crate::function::statistics::{Contention, FunctionStatistics};
 use crate::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, LogIndex, RequestId, ShardId, Timestamp,
 };
@@ -103,16 +103,18 @@ impl CallLog {
         }
     }
 
-    /// Records the queue time of a batch's calls.
+    /// Records the queue time of a batch's calls, and their total contention.
     pub fn record_queue_time(
         &mut self,
         component: ComponentHash,
         function: &str,
         micros: u64,
         calls: usize,
+        contention: &Contention,
     ) {
         if let Some(statistics) = self.statistics_of(component, function, false) {
             (0..calls).for_each(|_| statistics.queue_micros.count(micros));
+            statistics.contention.add(contention);
         }
     }
 

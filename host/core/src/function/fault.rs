@@ -8,9 +8,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::ShardId;
-use crate::key::{Key, Pattern};
-use crate::limits::{TXN_BYTES_MAX, TXN_OPS_MAX, VALS_BYTES_MAX};
+use crate::key::Pattern;
+use crate::limits::{
+    CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX,
+    VALS_BYTES_MAX,
+};
 use crate::placement::TABLE_PREFIX;
 
 /// The prefix of a call's final log line when it gives the cause of a fault. The host adds such a
@@ -20,9 +22,6 @@ pub const CAUSE: &str = "failed: ";
 
 /// The prefix of the cause that the host reports for [`GuestFault::OutOfFuel`].
 pub const FUEL_CAUSE: &str = "in function ";
-
-/// The hint shown when a function accesses keys on other shards.
-const ONE_TAG: &str = "use the same {tag} in all keys, or call with --cross-shard";
 
 /// A guest failure. It is the same on every replica and does not affect later calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,22 +45,15 @@ pub enum GuestFault {
     TooManyWrites,
     /// The guest used an empty key, or an oversized key or value.
     KeyOrValueLength,
-    /// The guest accessed a key on another shard.
-    WrongShard {
-        key: Key,
-        /// The shard that owns the key.
-        shard: ShardId,
-    },
+    /// A call that may cross shards exceeded a limit on its reads.
+    TooManyReads,
     /// The result exceeds the size limit.
     ResultTooLarge,
     /// Any other WebAssembly trap.
     Trap,
     /// The guest accessed keys outside its alias's key scope.
     OutOfScope { keys: Pattern },
-    /// During a single-shard call, the guest scanned a range that may span several shards.
-    RangeSpansShards { keys: Pattern },
-    /// The call is restricted to the tag of its routing key, but the guest accessed keys that do
-    /// not have that tag.
+    /// The call may not cross shards, but the guest accessed keys without its routing key's tag.
     OtherTag { keys: Pattern },
     /// The guest asked for the revision of its writes in a cross-shard call.
     RevisionUnknown,
@@ -71,8 +63,6 @@ pub enum GuestFault {
     Table,
     /// A table or index is unavailable until a schema change finishes. The client retries the call.
     SchemaChanging,
-    /// A single-shard call used a global index. The client repeats it as a cross-shard call.
-    GlobalIndex,
     /// A function that is declared read-only made a write.
     ReadOnly,
     /// The guest set a timer or a TTL with invalid arguments.
@@ -97,13 +87,11 @@ impl GuestFault {
             // unrelated.
             Self::OutOfFuel => cause.starts_with(FUEL_CAUSE),
             Self::TooManyWrites
-            | Self::WrongShard { .. }
+            | Self::TooManyReads
             | Self::ResultTooLarge
             | Self::OutOfScope { .. }
-            | Self::RangeSpansShards { .. }
             | Self::OtherTag { .. }
             | Self::TableKey
-            | Self::GlobalIndex
             | Self::ReadOnly
             | Self::RevisionUnknown => false,
             _ => true,
@@ -127,16 +115,15 @@ impl fmt::Display for GuestFault {
                 write!(f, "wrote more than {TXN_OPS_MAX} keys or {TXN_BYTES_MAX} bytes")
             }
             Self::KeyOrValueLength => write!(f, "used a key or value with an invalid length"),
-            Self::WrongShard { key, shard } => {
-                write!(f, "accessed key {key} on shard {shard}: {ONE_TAG}")
-            }
-            Self::RangeSpansShards { keys } => {
-                write!(f, "scanned {keys}, which may span multiple shards: {ONE_TAG}")
-            }
+            Self::TooManyReads => write!(
+                f,
+                "exceeded the limits of a cross-shard call: {CALL_READS_MAX} reads, \
+                 {CALL_READ_KEYS_BYTES_MAX} bytes of keys and {CALL_READ_BYTES_MAX} bytes of records"
+            ),
             Self::OtherTag { keys } => write!(
                 f,
-                "accessed {keys}, which does not share the call's tag and may be on another shard: \
-                 {ONE_TAG}"
+                "accessed {keys}, which has a different tag from the call and may be on another \
+                 shard: use the same {{tag}} in all keys, or declare the function cross-shard"
             ),
             Self::RevisionUnknown => write!(
                 f,
@@ -149,10 +136,6 @@ impl fmt::Display for GuestFault {
             Self::SchemaChanging => {
                 write!(f, "a schema change is in progress (see `aspen table jobs`)")
             }
-            Self::GlobalIndex => write!(
-                f,
-                "used a global index, which needs a cross-shard call; timers run on one shard"
-            ),
             Self::ReadOnly => write!(f, "made a write, but is declared read-only"),
             Self::Timer => write!(f, "cannot set a timer or TTL"),
             Self::Trap => write!(f, "trapped"),

@@ -29,13 +29,16 @@ pub struct CallInput<'a> {
     pub component: ComponentHash,
     pub function: &'a str,
     pub args: &'a Bytes,
-    /// The routing key, which must have the tag that the function declares.
+    /// The routing key, which must have the tag that the function declares. If it is empty, the
+    /// call is not held to a tag.
     pub key: &'a [u8],
-    /// The shard that runs the call. Together with `router`, it determines which keys the call may
-    /// touch. `None` in a cross-shard call, which may touch any key.
+    /// True if the function may access any tag, even if it is not declared to.
+    pub cross_shard: bool,
+    /// The shard that the view covers, or `None` if it covers all shards. A call that needs another
+    /// one ends with [`Refusal::WrongPath`].
     pub shard: Option<ShardId>,
     pub router: ShardRouter,
-    /// The revision of the call's writes; `None` in a cross-shard call, where each shard assigns
+    /// The revision of the call's writes; `None` on a coordinator, since each shard assigns
     /// its own revision at commit.
     pub revision: Option<Revision>,
     /// The entry time of the call.
@@ -76,9 +79,24 @@ pub struct Observed {
     /// The caller's key, name or roles.
     pub caller: bool,
     pub time: bool,
+    /// The revisions of a record.
+    pub revisions: bool,
+    /// True if the call was allowed to cross shards when it ended.
+    pub cross_shard: bool,
 }
 
 impl CallResult {
+    /// Returns the result of a call that did not start.
+    pub fn refused(refusal: Refusal) -> Self {
+        let (fuel, writes, log, cause, observed) = Default::default();
+        Self { end: CallEnd::Refused(refusal), fuel, writes, log, cause, observed }
+    }
+
+    /// True if the call must be repeated on the other execution path.
+    pub fn is_on_wrong_path(&self) -> bool {
+        matches!(self.end, CallEnd::Refused(Refusal::WrongPath { .. }))
+    }
+
     /// Takes the log lines. After a fault, the last line gives the cause.
     pub fn take_lines(&mut self) -> Vec<String> {
         let mut lines = mem::take(&mut self.log);
@@ -126,15 +144,7 @@ pub struct NoFunctions;
 
 impl Functions for NoFunctions {
     fn call(&self, _view: &dyn View, _input: &CallInput<'_>) -> Result<CallResult, HostError> {
-        let end = CallEnd::Refused(Refusal::ComponentUnknown);
-        Ok(CallResult {
-            end,
-            fuel: Fuel::default(),
-            writes: vec![],
-            log: vec![],
-            cause: None,
-            observed: Default::default(),
-        })
+        Ok(CallResult::refused(Refusal::ComponentUnknown))
     }
 
     fn runs(&self, _profile: ProfileId) -> bool {

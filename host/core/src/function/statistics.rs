@@ -2,6 +2,7 @@
 //!
 //! A function's calls and its queries are counted separately.
 
+use std::cmp::Reverse;
 use std::mem::discriminant;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,8 @@ use crate::function::call_log::{CallEndKind, CallReport};
 use crate::function::fault::GuestFault;
 use crate::function::histogram::Histogram;
 use crate::ids::ComponentHash;
+use crate::key::Key;
+use crate::limits::FUNCTION_HOT_KEYS_MAX;
 
 /// Metrics for one function of one component.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,9 +34,46 @@ pub struct FunctionStatistics {
     /// call, this is the duration of the function's final run, measured on the node that ran it.
     pub micros: Histogram,
     /// The time that each request waited on the node that received it, in microseconds: for the
-    /// scheduler and, unless it is a query, for the commit, locks and other calls. Timers and
-    /// cross-shard calls are not included.
+    /// scheduler and, unless it is a query, for the commit, locks and other calls.
     pub queue_micros: Histogram,
+    pub contention: Contention,
+}
+
+/// What a function's calls spent on other shards and on locks. Only a leader counts these.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contention {
+    /// The number of calls that ran on a coordinator instead of in apply.
+    pub escalations: u64,
+    /// The number of additional runs of those calls, because something that they read had changed.
+    pub retries: u64,
+    /// The number of times that a call waited for a lock.
+    pub lock_waits: u64,
+    /// The keys that caused the most retries and waits on a coordinator, most frequent first. The
+    /// counts are lower bounds (Misra and Gries, "Finding repeated elements", 1982).
+    pub hot_keys: Vec<(Key, u64)>,
+}
+
+impl Contention {
+    /// Counts conflicts on a key.
+    pub fn count_key(&mut self, key: &Key, times: u64) {
+        match self.hot_keys.iter_mut().find(|(known, _)| known == key) {
+            Some((_, count)) => *count += times,
+            None => self.hot_keys.push((key.clone(), times)),
+        }
+        self.hot_keys.sort_by_key(|(_, count)| Reverse(*count));
+        if let Some(&(_, least)) = self.hot_keys.get(FUNCTION_HOT_KEYS_MAX) {
+            self.hot_keys.retain(|(_, count)| *count > least);
+            self.hot_keys.iter_mut().for_each(|(_, count)| *count -= least);
+        }
+    }
+
+    /// Adds other counts.
+    pub fn add(&mut self, other: &Self) {
+        self.escalations += other.escalations;
+        self.retries += other.retries;
+        self.lock_waits += other.lock_waits;
+        other.hot_keys.iter().for_each(|(key, times)| self.count_key(key, *times));
+    }
 }
 
 impl FunctionStatistics {
@@ -51,6 +91,7 @@ impl FunctionStatistics {
             micros,
             is_query: false,
             queue_micros: Histogram::default(),
+            contention: Contention::default(),
         }
     }
 
@@ -83,6 +124,7 @@ impl FunctionStatistics {
         self.fuel.add(&other.fuel);
         self.micros.add(&other.micros);
         self.queue_micros.add(&other.queue_micros);
+        self.contention.add(&other.contention);
     }
 
     /// Returns what identifies these metrics among those of a shard or a node.

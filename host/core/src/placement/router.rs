@@ -118,6 +118,11 @@ impl ShardRouter {
         self.only().or_else(|| range_tag(range).map(shard))
     }
 
+    /// Returns the shards that may hold keys of `range`.
+    pub fn range_shards(&self, range: &KeyRange) -> Vec<ShardId> {
+        self.range_shard(range).map_or_else(|| self.all().collect(), |shard| vec![shard])
+    }
+
     /// Returns the cluster's only shard, or `None` if it has several.
     pub fn only(&self) -> Option<ShardId> {
         (self.shards == 1).then_some(ShardId::new(0))

@@ -58,11 +58,10 @@ impl Routing {
         Key::new(["{", &tag, "}"].concat()).ok()
     }
 
-    /// True if a call follows the declaration. Any function may run as a cross-shard call, because
-    /// a table can gain a global index after the function was built.
-    pub fn allows(&self, key: &[u8], args: &[Val], is_cross_shard: bool) -> bool {
+    /// True if a call's routing key has the declared tag.
+    pub fn allows(&self, key: &[u8], args: &[Val]) -> bool {
         let matches = |it: &TagSource| it.tag(args).is_some_and(|it| it.as_bytes() == tag(key));
-        (is_cross_shard || !self.cross_shard) && self.tag.as_ref().is_none_or(matches)
+        self.tag.as_ref().is_none_or(matches)
     }
 }
 

@@ -233,6 +233,15 @@ impl Timer {
         }
         Some(Self { last: Some(run), ..self })
     }
+
+    /// Returns the call in its current `scope`, without the roles that the author has gained since
+    /// it set the timer.
+    pub fn call_in(&self, mut scope: CallScope) -> Call {
+        if let (Some(now), Some(then)) = (&mut scope.principal, &self.call.scope.principal) {
+            now.roles.retain(|role| then.roles.contains(role));
+        }
+        Call { scope, ..self.call.clone() }
+    }
 }
 
 impl TimerState {

@@ -1,35 +1,21 @@
-//! Votes, decisions and client replies for cross-shard transactions.
+//! The decision on a group of cross-shard transactions, and the commands that apply it.
 //!
-//! Also defines the command for each step of the protocol: prepare, decide and finish.
+//! Out of scope: their effects (`apply/decide.rs`).
 
 use serde::{Deserialize, Serialize};
 
 use crate::function::{CallEnd, CallEndKind, CallReport};
-use crate::ids::{ComponentHash, ComponentRef, Fuel, Owner, ShardId, Timestamp, TxnId};
+use crate::ids::{Caller, ComponentHash, ComponentRef, Fuel, RequestId, ShardId, Timestamp, TxnId};
 use crate::key::Key;
-use crate::transaction::{OperationResult, Transact};
-
-/// The vote of a shard that accepts a prepare.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Vote {
-    /// The id of this prepare on its shard.
-    pub prepare_id: u64,
-    /// True if this shard's reads are still valid.
-    pub reads_hold: bool,
-    /// The results that the operations of `then` will have.
-    pub then: Vec<OperationResult>,
-    /// The results that the operations of `otherwise` will have, if the transaction has that
-    /// branch.
-    pub otherwise: Vec<OperationResult>,
-}
+use crate::transaction::{Claim, Operation, OperationResult, Transact};
 
 /// The decision to commit or abort one attempt at a cross-shard transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
     /// The attempt commits.
     Commit {
-        /// The branch to apply.
-        branch: Branch,
+        /// The branch of each member, or `None` if it does not commit.
+        branches: Vec<Option<Branch>>,
         /// The prepares to commit on shards other than the coordinator's.
         prepare_ids: Vec<(ShardId, u64)>,
         /// The commit time, the same on all shards: entry time of the decision.
@@ -87,47 +73,58 @@ impl Decision {
         let counts = |(of, finish): &(ShardId, Finish)| {
             *of == shard && finish.prepare_id == Some(prepare_id)
         };
-        let nothing = Finish { txn, prepare_id: Some(prepare_id), branch: None, time: None };
+        let nothing = Finish { prepare_id: Some(prepare_id), ..Finish::abort(txn) };
         all.into_iter().find(counts).map_or(nothing, |(_, finish)| finish)
     }
 
     /// Builds the finish commands of a committed attempt, one for each shard other than the
     /// coordinator's.
     pub fn finishes(&self, txn: TxnId) -> Vec<(ShardId, Finish)> {
-        let Decision::Commit { branch, prepare_ids, time } = self else { return vec![] };
+        let Decision::Commit { branches, prepare_ids, time } = self else { return vec![] };
         let finish = |(shard, prepare_id): &(ShardId, u64)| {
             let prepare_id = Some(*prepare_id);
-            (*shard, Finish { txn, prepare_id, branch: Some(*branch), time: Some(*time) })
+            (*shard, Finish { txn, prepare_id, branches: branches.clone(), time: Some(*time) })
         };
         prepare_ids.iter().map(finish).collect()
     }
+}
 
-    /// Returns the committed branch, if any.
-    pub fn branch(&self) -> Option<Branch> {
+impl Branch {
+    /// Returns the operations of this branch.
+    pub fn of(self, transact: &Transact) -> &[Operation] {
         match self {
-            Decision::Abort => None,
-            Decision::Commit { branch, .. } => Some(*branch),
+            Branch::Then => &transact.then,
+            Branch::Otherwise => transact.otherwise.as_deref().unwrap_or_default(),
         }
     }
 }
 
 impl FunctionRun {
     /// Returns the call details that the outcome omits, or `None` if the call never started.
-    pub(crate) fn called(&self) -> Option<CallReport> {
+    pub fn called(&self) -> Option<CallReport> {
         let FunctionRun { component, fuel, ref log, .. } = *self;
         let ended = CallEndKind::of(&self.end)?;
         Some(CallReport { component, ended, fuel, log: log.clone(), timer: None })
     }
 }
 
-/// First phase: checks the reads of this shard and locks the keys that it reads and writes.
+/// The request that a member of a group serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Prepare {
-    pub txn: TxnId,
-    /// The part of the transaction on this shard.
-    pub part: Transact,
-    /// The owner that is charged for the locks and holds any leases created by the writes.
-    pub owner: Owner,
+pub struct Requester {
+    pub caller: Caller,
+    /// The id in the caller's session on the coordinator's shard; `None` for a timer.
+    pub request: Option<RequestId>,
+    pub claim: Option<Box<Claim>>,
+}
+
+impl Requester {
+    /// True if at most one of the two requests may commit.
+    pub fn is_same(&self, other: &Self) -> bool {
+        let id = |it: &Self| it.request.map(|id| (id.session, id.sequence));
+        let key = |it: &Self| it.claim.as_ref().map(|claim| claim.key);
+        (id(self).is_some() && id(self) == id(other))
+            || (key(self).is_some() && key(self) == key(other))
+    }
 }
 
 /// Second phase, on the coordinator's shard: decides for all shards.
@@ -137,8 +134,15 @@ pub struct Decide {
     /// The decision. A commit decision carries the timestamp of the latest prepare, and the shard's
     /// entry time advances to that timestamp.
     pub decision: Decision,
-    /// The reply to the client if the transaction commits.
-    pub response: CommitReply,
+    /// The request and the reply of each member that commits, in order.
+    pub replies: Vec<(Requester, CommitReply)>,
+}
+
+impl Decide {
+    /// Returns the command that aborts an attempt, unless it is already decided.
+    pub fn abort(txn: TxnId) -> Self {
+        Self { txn, decision: Decision::Abort, replies: vec![] }
+    }
 }
 
 /// Third step, on a participant: applies the decision and releases the locks. Has no effect if the
@@ -148,8 +152,15 @@ pub struct Finish {
     pub txn: TxnId,
     /// The prepare to finish; `None` matches any prepare of the attempt.
     pub prepare_id: Option<u64>,
-    /// The branch to apply, or `None` to abort.
-    pub branch: Option<Branch>,
+    /// As in the decision; empty for an abort.
+    pub branches: Vec<Option<Branch>>,
     /// The commit time, to which entry time advances; `None` for an abort.
     pub time: Option<Timestamp>,
+}
+
+impl Finish {
+    /// Returns the command that releases whatever an attempt holds.
+    pub fn abort(txn: TxnId) -> Self {
+        Self { txn, prepare_id: None, branches: vec![], time: None }
+    }
 }

@@ -1,19 +1,20 @@
 //! Locks: this shard's prepared cross-shard transactions and the decisions that it has made.
 //!
 //! ```text
-//! held \ wanted       read    write
-//! read (or a range)   yes     no       Locks are held from prepare to finish. Holders never
-//! write               no      no       wait, so there is no deadlock.
+//!               may overlap    blocks                              waits for
+//! reservation   yes            younger writes and prepares         older reservations, prepares
+//! prepare       no             all conflicting reads and writes    nothing
 //! ```
+//!
+//! This is wound-wait (Rosenkrantz, Stearns and Lewis, "System level concurrency control for
+//! distributed database systems", 1978): an older request ignores a younger reservation, whose
+//! attempt then fails validation. No wait leads to a younger waiter, so there is no deadlock.
 //!
 //! Guarantees that the state seen by a prepared transaction does not change until the transaction
 //! finishes: its reads remain valid, including absent keys in its ranges, and its operations
 //! produce the results reported in its vote. Locks are held in memory; [`Locks::take_changes`]
 //! returns the changes to persist with the batch. Out of scope: resolving orphaned locks
 //! (`aspen-node`).
-//!
-//! Reads of table descriptors are the exception: they are validated but not locked. A repeated
-//! prepare can therefore report a conflict after a schema change, which only aborts the attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,19 +22,20 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Ledger;
+use crate::codec::encoded_len;
 use crate::ids::{Owner, Timestamp, TxnId};
 use crate::key::{Key, KeyRange};
 use crate::limits::{DECISIONS_MAX, PREPARED_BYTES_MAX, PREPARED_MAX, TXN_AGE_MS_MAX};
-use crate::placement::is_descriptor_key;
-use crate::transaction::{Operation, Read, Transact};
+use crate::transaction::{Operation, Read, Transact, WriteOp};
 use crate::two_phase::decision::Decision;
+use crate::two_phase::lock_set::LockSet;
+use crate::two_phase::prepare::{Part, PartVote};
 
 /// The locks of a shard, and the decisions of the transactions that it coordinates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Locks {
-    prepared: BTreeMap<TxnId, Arc<PendingPrepare>>,
-    keys: BTreeMap<Key, Holders>,
-    ranges: BTreeMap<TxnId, Vec<KeyRange>>,
+    /// Shared with readers. Group commit keeps the number of attempts small.
+    prepared: Arc<BTreeMap<TxnId, Arc<PendingPrepare>>>,
     prepares: Ledger,
     bytes: Ledger,
     leases: Ledger,
@@ -43,21 +45,43 @@ pub struct Locks {
     changed: BTreeSet<TxnId>,
 }
 
-/// A transaction that has been prepared on this shard but not yet committed or aborted.
+/// An attempt that has reserved or locked keys on this shard and has not finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingPrepare {
-    /// The id of this prepare on its shard; a repeated prepare gets a new one.
+    /// Identifies this state of the attempt on its shard.
     pub prepare_id: u64,
-    /// The operations that are applied if the attempt commits.
-    pub part: Transact,
     pub owner: Owner,
+    pub locks: LockSet,
+    pub stage: Stage,
 }
 
-/// The holders of a key's locks.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Holders {
-    writer: Option<TxnId>,
-    readers: BTreeSet<TxnId>,
+/// How far an attempt has come on one shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stage {
+    /// The attempt is queued for its locks. The shard may drop the reservation at any time.
+    Reserved { priority: Timestamp },
+    /// The shard has voted. It keeps the accepted parts, and its votes for a repeated prepare.
+    Prepared { parts: Vec<Part>, votes: Vec<PartVote> },
+}
+
+impl PendingPrepare {
+    /// True if only the attempt's decision can release the locks.
+    pub fn is_prepared(&self) -> bool {
+        matches!(self.stage, Stage::Prepared { .. })
+    }
+
+    /// Returns the parts that may commit.
+    pub fn parts(&self) -> &[Part] {
+        if let Stage::Prepared { parts, .. } = &self.stage { parts } else { &[] }
+    }
+
+    fn bytes(&self) -> usize {
+        self.locks.bytes() + encoded_len(&self.stage)
+    }
+
+    fn leases(&self) -> usize {
+        self.parts().iter().map(|part| part.transact.leases()).sum()
+    }
 }
 
 /// A change to persist: an attempt's current prepare and decision.
@@ -112,47 +136,89 @@ impl Locks {
         &self.prepares
     }
 
-    /// Returns the number of locked keys and the total size of all prepared transactions in bytes.
+    /// Returns upper bounds on the number and the size of the prepared writes.
     pub fn size(&self) -> (u64, u64) {
-        (self.keys.len() as u64, self.bytes.total() as u64)
+        let parts = self.prepared.values().flat_map(|held| held.parts());
+        let writes: usize = parts.map(|part| part.transact.operations().count()).sum();
+        (writes as u64, self.bytes.total() as u64)
     }
 
-    /// True if `part` can be prepared without exceeding the resource share of `owner`.
-    pub fn admits(&self, owner: Owner, part: &Transact) -> bool {
-        self.prepares.admits(owner, 1, PREPARED_MAX)
-            && self.bytes.admits(owner, part.bytes(), PREPARED_BYTES_MAX)
+    /// True if an attempt is within the resource share of its owner.
+    pub fn admits(&self, attempt: &PendingPrepare) -> bool {
+        self.prepares.admits(attempt.owner, 1, PREPARED_MAX)
+            && self.bytes.admits(attempt.owner, attempt.bytes(), PREPARED_BYTES_MAX)
+    }
+
+    /// Returns a copy of the locks alone, without decisions or accounting, in constant time.
+    pub fn snapshot(&self) -> Locks {
+        Locks { prepared: self.prepared.clone(), ..Locks::default() }
+    }
+
+    /// True if the locks have not changed since `snapshot` was taken.
+    pub fn is_as_in(&self, snapshot: &Locks) -> bool {
+        Arc::ptr_eq(&self.prepared, &snapshot.prepared)
     }
 
     /// Returns the attempt whose lock blocks reads of `key`.
     pub fn writer(&self, key: &Key) -> Option<TxnId> {
-        self.keys.get(key).and_then(|holders| holders.writer)
+        self.granted().find(|(_, locks)| locks.writes.contains(key)).map(|(txn, _)| txn)
     }
 
     /// Returns an attempt whose locks block reads in `range`.
     pub fn writer_in(&self, range: &KeyRange) -> Option<TxnId> {
-        if range.is_empty() {
-            return None;
-        }
-        let mut held = self.keys.range::<[u8], _>(range.bounds());
-        held.find_map(|(_, holders)| holders.writer)
+        self.writers_in(range).first().copied()
     }
 
     /// Returns all attempts whose locks block reads in `range`.
     pub fn writers_in(&self, range: &KeyRange) -> BTreeSet<TxnId> {
-        if range.is_empty() {
-            return BTreeSet::new();
-        }
-        let held = self.keys.range::<[u8], _>(range.bounds());
-        held.filter_map(|(_, holders)| holders.writer).collect()
+        self.granted().filter_map(|(txn, locks)| locks.write_in(range).and(Some(txn))).collect()
     }
 
     /// Returns an attempt whose lock blocks writes to `key`.
     pub fn holder(&self, key: &Key) -> Option<TxnId> {
-        let of_key = self.keys.get(key);
-        let of_key = of_key.and_then(|held| held.writer.or(held.readers.first().copied()));
-        let has = |ranges: &[KeyRange]| ranges.iter().any(|range| range.contains(key.as_bytes()));
-        let in_range = || self.ranges.iter().find(|(_, ranges)| has(ranges)).map(|(txn, _)| *txn);
-        of_key.or_else(in_range)
+        self.granted().find(|(_, locks)| locks.blocks_write(key)).map(|(txn, _)| txn)
+    }
+
+    /// Returns the last reservation that is ahead of single-shard `writes` with this priority.
+    pub fn reserver<'a>(
+        &self,
+        priority: Timestamp,
+        writes: impl Iterator<Item = &'a WriteOp> + Clone,
+    ) -> Option<TxnId> {
+        let older = self.reservations().filter(|(position, _)| position.0 <= priority);
+        let blocks = |locks: &LockSet| writes.clone().any(|write| locks.blocks_write(write.key()));
+        older
+            .filter(|(_, locks)| blocks(locks))
+            .map(|(position, _)| position)
+            .max()
+            .map(|position| position.1)
+    }
+
+    /// Returns another attempt that `txn` must wait for, and one of the keys at stake.
+    pub fn blocks_attempt(
+        &self,
+        txn: TxnId,
+        priority: Option<Timestamp>,
+        wanted: &LockSet,
+    ) -> Option<(TxnId, Key)> {
+        let older = self
+            .reservations()
+            .filter(|(position, _)| priority.is_none_or(|it| *position < (it, txn)));
+        let mut others = self.granted().chain(older.map(|(position, locks)| (position.1, locks)));
+        others.find_map(|(by, locks)| {
+            Some((by, locks.conflict(wanted).filter(|_| by != txn)?.clone()))
+        })
+    }
+
+    fn granted(&self) -> impl Iterator<Item = (TxnId, &LockSet)> {
+        self.prepared.iter().filter(|(_, it)| it.is_prepared()).map(|(txn, it)| (*txn, &it.locks))
+    }
+
+    fn reservations(&self) -> impl Iterator<Item = ((Timestamp, TxnId), &LockSet)> {
+        self.prepared.iter().filter_map(|(txn, held)| match held.stage {
+            Stage::Reserved { priority } => Some(((priority, *txn), &held.locks)),
+            Stage::Prepared { .. } => None,
+        })
     }
 
     /// Returns an attempt whose locks block validation of `reads`.
@@ -188,19 +254,10 @@ impl Locks {
 
     /// Unlocks the keys of an attempt.
     pub fn release(&mut self, txn: &TxnId) -> Option<Arc<PendingPrepare>> {
-        let prepared = self.prepared.remove(txn)?;
-        for key in prepared.part.keys() {
-            let Some(held) = self.keys.get_mut(key) else { continue };
-            held.writer = held.writer.filter(|writer| writer != txn);
-            held.readers.remove(txn);
-            if held.writer.is_none() && held.readers.is_empty() {
-                self.keys.remove(key);
-            }
-        }
-        self.ranges.remove(txn);
+        let prepared = Arc::make_mut(&mut self.prepared).remove(txn)?;
         self.prepares.remove(prepared.owner, 1);
-        self.bytes.remove(prepared.owner, prepared.part.bytes());
-        self.leases.remove(prepared.owner, prepared.part.leases());
+        self.bytes.remove(prepared.owner, prepared.bytes());
+        self.leases.remove(prepared.owner, prepared.leases());
         self.changed.insert(*txn);
         Some(prepared)
     }
@@ -248,29 +305,10 @@ impl Locks {
 
     /// Restores a stored prepare.
     pub fn restore_prepared(&mut self, txn: TxnId, prepared: Arc<PendingPrepare>) {
-        let part = &prepared.part;
-        for operation in part.operations() {
-            if let Operation::Write(write) = operation {
-                self.keys.entry(write.key().clone()).or_default().writer = Some(txn);
-            }
-        }
-        // Every call on a table reads its descriptor, so overlapping read locks would block schema
-        // changes indefinitely. Those wait for the locks on rows instead (docs/design/tables.md).
-        for key in part.keys().filter(|key| !is_descriptor_key(key.as_bytes())) {
-            let held = self.keys.entry(key.clone()).or_default();
-            if held.writer != Some(txn) {
-                held.readers.insert(txn);
-            }
-        }
-        for read in &part.reads {
-            if let Read::Range { range, .. } = read {
-                self.ranges.entry(txn).or_default().push(range.clone());
-            }
-        }
         self.prepares.add(prepared.owner, 1);
-        self.bytes.add(prepared.owner, part.bytes());
-        self.leases.add(prepared.owner, part.leases());
-        self.prepared.insert(txn, prepared);
+        self.bytes.add(prepared.owner, prepared.bytes());
+        self.leases.add(prepared.owner, prepared.leases());
+        Arc::make_mut(&mut self.prepared).insert(txn, prepared);
     }
 
     /// Restores a stored decision.

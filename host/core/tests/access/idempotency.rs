@@ -2,12 +2,13 @@
 
 use aspen_core::access::share_of;
 use aspen_core::codec::encode;
-use aspen_core::entry::{Claim, Command, Fingerprint, Outcome, RestoredPart};
+use aspen_core::entry::{Command, Outcome, RestoredPart};
 use aspen_core::ids::{Owner, Timestamp};
 use aspen_core::key::{Key, KeyRange, Kind};
 use aspen_core::limits::{IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_EXPIRE_MAX};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Amount, Internal, State};
+use aspen_core::transaction::{Claim, Fingerprint};
 use aspen_core::view::{Record, View};
 
 use crate::shard::{Shard, value_of};

@@ -8,7 +8,7 @@ use aspen_core::access::Tenant;
 use aspen_core::apply::apply;
 use aspen_core::change::{Change, Image};
 use aspen_core::codec::decode;
-use aspen_core::entry::{Claim, Command, Entry, Outcome, Upload};
+use aspen_core::entry::{Command, Entry, Outcome, Upload};
 use aspen_core::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, Name, ProfileId, RequestId, Revision, SessionId,
@@ -18,7 +18,7 @@ use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{FirstRun, Model, NewTimer, State, Timer};
-use aspen_core::transaction::{Expectation, OperationResult, Read, Transact, WriteOp};
+use aspen_core::transaction::{Claim, Expectation, OperationResult, Read, Transact, WriteOp};
 use aspen_core::val::encode_vals;
 use aspen_core::view::{HostError, Record, View};
 use bytes::Bytes;

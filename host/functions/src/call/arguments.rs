@@ -28,7 +28,7 @@ pub(crate) enum Arguments {
 pub(crate) fn arguments(function: &Function, input: &CallInput<'_>) -> Result<Arguments, Refusal> {
     let vals = decode_vals(input.args).map_err(|_| Refusal::BadArguments)?;
     let routing = &function.signature.routing;
-    let is_routed = routing.allows(input.key, &vals, input.shard.is_none());
+    let is_routed = routing.allows(input.key, &vals);
     let args = lower_all(function, vals).ok_or(Refusal::BadArguments)?;
     if is_routed { Ok(args) } else { Err(Refusal::Misrouted { routing: routing.clone().into() }) }
 }

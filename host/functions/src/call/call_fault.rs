@@ -48,6 +48,7 @@ pub(super) fn call_fault(
         }
         Ok(CallStop::Timer(_)) => return Ok(GuestFault::Timer),
         Ok(CallStop::Table(_)) => return Ok(GuestFault::Table),
+        Ok(stop @ CallStop::WrongPath) => return Err(HostError::new("running a function", stop)),
         Ok(CallStop::Machine(fault)) => return Err(fault),
         Err(error) => error,
     };

@@ -1,6 +1,7 @@
 //! [`CallData`]: the host's side of one call, with its view, its writes and its limits.
 //!
-//! Guarantees that a key reaches the view only if it has a legal length and this shard owns it. Out
+//! Guarantees that a key reaches the view only if it has a legal length and the call's tag, or
+//! the call may cross shards and the view covers the key. Out
 //! of scope: the writes themselves (`overlay.rs`) and the functions that the guest calls
 //! (`imports.rs`).
 
@@ -9,10 +10,11 @@
 use std::ptr::NonNull;
 use std::sync::Arc;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::{CAUSE, CallInput, GuestFault, Manifest, Observed};
 use aspen_core::ids::{Caller, CallerPrincipal, Revision, ShardId};
 use aspen_core::key::{INTERNAL_KEY_MESSAGE, Key, KeyRange, Pattern, is_internal};
-use aspen_core::placement::ShardRouter;
+use aspen_core::placement::{ShardRouter, is_descriptor_key, range_tag, tag};
 use aspen_core::view::View;
 use aspen_tables::descriptor::Descriptor;
 use aspen_tables::scans::Scans;
@@ -21,6 +23,7 @@ use super::call_stop::CallStop;
 use super::declared_table::DeclaredTable;
 use super::growth::Growth;
 use super::overlay::Overlay;
+use super::read_meter::{MeteredView, ReadMeter};
 use crate::profile::class::Limits;
 use crate::profile::limits::{LOG_LINE_BYTES_MAX, LOG_LINES_MAX};
 
@@ -45,13 +48,20 @@ impl ErasedView {
 /// The per-call data in wasmtime's store.
 pub(crate) struct CallData {
     view: ErasedView,
-    /// `None` in a cross-shard call.
+    reads: ReadMeter,
+    routing_key: Vec<u8>,
+    /// The shard of the routing key.
+    pub home: ShardId,
+    /// `None` on a coordinator.
     pub shard: Option<ShardId>,
     pub router: ShardRouter,
     /// The call's writes.
     pub overlay: Overlay,
-    /// The revision that the writes will have; `None` in a cross-shard call.
-    pub revision: Option<Revision>,
+    /// The revision that the writes will have; `None` on a coordinator.
+    revision: Option<Revision>,
+    has_read_revision: bool,
+    /// True if this run on a coordinator is valid only if the call later crosses shards.
+    pub needs_apply: bool,
     pub time_ms: u64,
     /// The random seed from the log entry.
     pub seed: u64,
@@ -81,6 +91,11 @@ impl CallData {
         Self {
             // SAFETY: the caller upholds the condition above.
             view: unsafe { ErasedView::new(view) },
+            reads: ReadMeter::default(),
+            routing_key: input.key.into(),
+            home: input.shard.unwrap_or_else(|| input.router.shard(input.key)),
+            has_read_revision: false,
+            needs_apply: false,
             shard: input.shard,
             router: input.router,
             overlay: Overlay::new(input.revision.unwrap_or_default()),
@@ -100,20 +115,23 @@ impl CallData {
     }
 
     /// Returns the state that the call started from.
-    pub(crate) fn view(&self) -> &dyn View {
+    pub(crate) fn view(&self) -> MeteredView<'_> {
         // SAFETY: the caller of `new` guarantees that the view is still valid.
-        unsafe { self.view.0.as_ref() }
+        MeteredView { inner: unsafe { self.view.0.as_ref() }, meter: &self.reads }
     }
 
     /// Returns the view and a mutable reference to the writes.
-    pub(crate) fn parts(&mut self) -> (&dyn View, &mut Overlay) {
+    pub(crate) fn parts(&mut self) -> (MeteredView<'_>, &mut Overlay) {
         // SAFETY: as in `view`; the overlay is another field, and the view is only read.
-        (unsafe { self.view.0.as_ref() }, &mut self.overlay)
+        (
+            MeteredView { inner: unsafe { self.view.0.as_ref() }, meter: &self.reads },
+            &mut self.overlay,
+        )
     }
 
-    /// Validates a guest's key. Faults if it is invalid, is reserved or belongs to another shard.
+    /// Validates a guest's key. Stops the call if the key is invalid, reserved or inaccessible.
     pub(crate) fn key(&self, bytes: &[u8]) -> Result<Key, CallStop> {
-        // Check the length first: a `WrongShard` fault includes the key in the outcome, so the key
+        // Check the length first: an `OtherTag` fault includes the key in the outcome, so the key
         // must be valid.
         let key = Key::new(bytes).map_err(|error| {
             let start = bytes[..bytes.len().min(KEY_SHOWN_BYTES)].escape_ascii();
@@ -122,24 +140,81 @@ impl CallData {
         if is_internal(bytes) {
             return Err(CallStop::Length(INTERNAL_KEY_MESSAGE.into()));
         }
-        let shard = self.router.shard(bytes);
-        if self.shard.is_some_and(|own| own != shard) {
-            return Err(GuestFault::WrongShard { key, shard }.into());
-        }
+        let is_local = tag(bytes) == tag(&self.routing_key) || self.is_shared(bytes);
+        self.check_access(is_local, || Pattern::of_key(&key), || Some(self.router.shard(bytes)))?;
         Ok(key)
     }
 
-    /// Faults unless this shard owns all of `range`, since a partial result would look complete.
+    /// Like [`Self::key`], for a range that is about to be scanned.
     pub(crate) fn check_range(&self, range: &KeyRange) -> Result<(), CallStop> {
-        let shard = self.router.range_shard(range);
-        if self.shard.is_none() || shard == self.shard || range.is_empty() {
+        self.reads.count_range(range);
+        let is_local = range.is_empty() || range_tag(range) == Some(tag(&self.routing_key));
+        self.check_access(is_local, || Pattern::around(range), || self.router.range_shard(range))
+    }
+
+    /// True for a key that belongs to all tags of the call's shard.
+    fn is_shared(&self, key: &[u8]) -> bool {
+        is_descriptor_key(key) && self.router.shard(key) == self.home
+    }
+
+    fn check_access(
+        &self,
+        is_local: bool,
+        keys: impl FnOnce() -> Pattern,
+        shard: impl FnOnce() -> Option<ShardId>,
+    ) -> Result<(), CallStop> {
+        self.check_reads()?;
+        if is_local {
             return Ok(());
         }
-        let fault = match (shard, Key::new(range.start.clone())) {
-            (Some(shard), Ok(key)) => GuestFault::WrongShard { key, shard },
-            _ => GuestFault::RangeSpansShards { keys: Pattern::around(range) },
-        };
-        Err(fault.into())
+        if !self.observed.cross_shard && !self.routing_key.is_empty() {
+            return Err(GuestFault::OtherTag { keys: keys() }.into());
+        }
+        if self.shard.is_none() || self.shard == shard() {
+            Ok(())
+        } else {
+            Err(CallStop::WrongPath)
+        }
+    }
+
+    /// Stops a call that has read more than a coordinator can validate, if it may need one.
+    pub(crate) fn check_reads(&self) -> Result<(), CallStop> {
+        match (self.reads.is_exceeded(), self.observed.cross_shard, self.shard) {
+            (true, true, _) => Err(GuestFault::TooManyReads.into()),
+            (true, false, None) => Err(CallStop::WrongPath),
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets the call access any tag from now on. It then behaves the same in apply and on a
+    /// coordinator, where the revision of its writes is unknown.
+    pub(crate) fn allow_cross_shard(&mut self) -> Result<(), CallStop> {
+        self.observed.cross_shard = true;
+        self.overlay.revision = Revision::default();
+        if self.has_read_revision {
+            Err(GuestFault::RevisionUnknown.into())
+        } else {
+            self.check_reads()
+        }
+    }
+
+    /// Returns the revision that the call's writes will have.
+    pub(crate) fn revision(&mut self) -> Result<Revision, CallStop> {
+        if self.observed.cross_shard && !is_injected(Bug::GuessedRevision) {
+            return Err(GuestFault::RevisionUnknown.into());
+        }
+        self.has_read_revision = true;
+        self.revision.ok_or(CallStop::WrongPath)
+    }
+
+    /// Records that the guest receives the revisions of records.
+    pub(crate) fn expose_revisions(&mut self) -> Result<(), CallStop> {
+        self.observed.revisions = true;
+        // A call that has not crossed yet may be entitled to the revision of its own writes.
+        let is_unknown =
+            self.revision.is_none() && !self.observed.cross_shard && !self.overlay.is_empty();
+        self.needs_apply |= is_unknown;
+        self.check_reads()
     }
 
     /// Records a log line, subject to the limits on line count and length. If the log is full, a

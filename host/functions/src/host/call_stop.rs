@@ -20,6 +20,8 @@ pub(crate) enum CallStop {
     Timer(String),
     /// A table operation failed.
     Table(TableError),
+    /// The call must run on the other execution path.
+    WrongPath,
     /// A failure local to this machine.
     Machine(HostError),
 }
@@ -47,6 +49,7 @@ impl fmt::Display for CallStop {
         match self {
             CallStop::Guest(fault) => fault.fmt(f),
             CallStop::Length(cause) | CallStop::Timer(cause) => cause.fmt(f),
+            CallStop::WrongPath => "the call needs another execution path".fmt(f),
             CallStop::Table(error) => error.fmt(f),
             CallStop::Machine(fault) => fault.fmt(f),
         }

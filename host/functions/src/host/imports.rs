@@ -11,7 +11,7 @@ use aspen_core::placement::is_table_key;
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{FirstRun, NewTimer, Timer, TimerId};
 use aspen_core::transaction::WriteOp;
-use aspen_core::view::Record;
+use aspen_core::view::{Record, View};
 use bytes::Bytes;
 use wasmtime::component::{ComponentType, Linker, Lower, WasmList, WasmStr};
 use wasmtime::{Engine, StoreContextMut};
@@ -31,6 +31,7 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<CallData>> {
     let mut linker = Linker::new(engine);
     let mut store = linker.instance(STORE)?;
     store.func_wrap("get", get)?;
+    store.func_wrap("get-value", get_value)?;
     store.func_wrap("get-many", get_many)?;
     store.func_wrap("exists", exists)?;
     store.func_wrap("scan", scan)?;
@@ -44,7 +45,7 @@ pub(crate) fn linker(engine: &Engine) -> wasmtime::Result<Linker<CallData>> {
     let mut context = linker.instance(CONTEXT)?;
     context.func_wrap("revision", |mut ctx: Ctx<'_>, (): ()| {
         charge(&mut ctx, HOST_CALL_FUEL, 8)?;
-        let revision = ctx.data().revision.ok_or(CallStop::Guest(GuestFault::RevisionUnknown))?;
+        let revision = ctx.data_mut().revision()?;
         Ok((revision.get(),))
     })?;
     context.func_wrap("time-ms", |mut ctx: Ctx<'_>, (): ()| {
@@ -131,8 +132,9 @@ fn writable_key(ctx: &mut Ctx<'_>, name: &WasmList<u8>) -> wasmtime::Result<Key>
 }
 
 fn read(ctx: &mut Ctx<'_>, key: &Key) -> wasmtime::Result<Option<Versioned>> {
+    ctx.data_mut().expose_revisions()?;
     let host = ctx.data();
-    let found = host.overlay.get(host.view(), key).map_err(CallStop::from)?;
+    let found = host.overlay.get(&host.view(), key).map_err(CallStop::from)?;
     charge(ctx, 0, found.as_ref().map_or(0, |record| record.value.as_bytes().len()))?;
     Ok(found.map(Versioned::from))
 }
@@ -140,6 +142,14 @@ fn read(ctx: &mut Ctx<'_>, key: &Key) -> wasmtime::Result<Option<Versioned>> {
 fn get(mut ctx: Ctx<'_>, (name,): (WasmList<u8>,)) -> wasmtime::Result<(Option<Versioned>,)> {
     let key = key(&mut ctx, &name)?;
     Ok((read(&mut ctx, &key)?,))
+}
+
+fn get_value(mut ctx: Ctx<'_>, (name,): (WasmList<u8>,)) -> wasmtime::Result<(Option<Vec<u8>>,)> {
+    let key = key(&mut ctx, &name)?;
+    let host = ctx.data();
+    let found = host.overlay.value(&host.view(), &key).map_err(CallStop::from)?;
+    charge(&mut ctx, 0, found.as_ref().map_or(0, |value| value.as_bytes().len()))?;
+    Ok((found.map(|value| value.as_bytes().to_vec()),))
 }
 
 fn get_many(
@@ -164,7 +174,7 @@ fn get_many(
 fn exists(mut ctx: Ctx<'_>, (name,): (WasmList<u8>,)) -> wasmtime::Result<(bool,)> {
     let key = key(&mut ctx, &name)?;
     let host = ctx.data();
-    let found = host.overlay.get(host.view(), &key).map_err(CallStop::from)?;
+    let found = host.overlay.get(&host.view(), &key).map_err(CallStop::from)?;
     Ok((found.is_some(),))
 }
 
@@ -176,6 +186,7 @@ fn scan(mut ctx: Ctx<'_>, args: ScanArgs) -> wasmtime::Result<(Page,)> {
     charge(&mut ctx, SCAN_FUEL, bytes)?;
     let copy = |list: &WasmList<u8>| Bytes::copy_from_slice(list.as_le_slice(&ctx));
     let range = KeyRange { start: copy(&start), end: end.as_ref().map(copy) }.without_internal();
+    ctx.data_mut().expose_revisions()?;
     ctx.data().check_range(&range)?;
     let limit = SCAN_ENTRIES_MAX.min(limit as usize);
     let mut left = ctx.get_fuel()?;
@@ -185,7 +196,7 @@ fn scan(mut ctx: Ctx<'_>, args: ScanArgs) -> wasmtime::Result<(Page,)> {
         Ok(())
     };
     let host = ctx.data();
-    let page = scan::scan(&host.overlay, host.view(), &range, reverse, limit, &mut pay)?;
+    let page = scan::scan(&host.overlay, &host.view(), &range, reverse, limit, &mut pay)?;
     ctx.set_fuel(left)?;
     let item = |(key, record): (Vec<u8>, Record)| Item { key, item: record.into() };
     Ok((Page { entries: page.items.into_iter().map(item).collect(), more: page.more },))
@@ -202,7 +213,7 @@ fn put(mut ctx: Ctx<'_>, (name, value): (WasmList<u8>, WasmList<u8>)) -> wasmtim
 fn delete(mut ctx: Ctx<'_>, (name,): (WasmList<u8>,)) -> wasmtime::Result<(bool,)> {
     let key = writable_key(&mut ctx, &name)?;
     let (view, overlay) = ctx.data_mut().parts();
-    Ok((overlay.delete(view, key)?,))
+    Ok((overlay.delete(&view, key)?,))
 }
 
 fn expire(mut ctx: Ctx<'_>, (name, ttl_ms): (WasmList<u8>, u64)) -> wasmtime::Result<(bool,)> {
@@ -211,7 +222,7 @@ fn expire(mut ctx: Ctx<'_>, (name, ttl_ms): (WasmList<u8>, u64)) -> wasmtime::Re
         return Err(invalid(Refusal::TtlOutOfRange { ttl_ms }).into());
     }
     let host = ctx.data();
-    let found = host.overlay.get(host.view(), &key).map_err(CallStop::from)?;
+    let found = host.overlay.get(&host.view(), &key).map_err(CallStop::from)?;
     let Some(Record { value, .. }) = found else { return Ok((false,)) };
     charge(&mut ctx, 0, value.as_bytes().len())?;
     ctx.data_mut().overlay.put_with_ttl(key, value, ttl_ms)?;

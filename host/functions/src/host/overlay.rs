@@ -28,13 +28,17 @@ pub(crate) struct Overlay {
     bytes: usize,
     /// The number of change markers, which have a limit of their own.
     markers: usize,
-    revision: Revision,
+    pub(super) revision: Revision,
 }
 
 impl Overlay {
     /// Creates an empty overlay whose writes get `revision`.
     pub(super) fn new(revision: Revision) -> Self {
         Self { writes: BTreeMap::new(), ttls: BTreeMap::new(), bytes: 0, markers: 0, revision }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.writes.is_empty()
     }
 
     /// Returns the record of a key as the call sees it.

@@ -140,8 +140,8 @@ struct Access<'a> {
 }
 
 impl Access<'_> {
-    /// Returns the shard whose descriptor governs `key`. In a single-shard call, accessing a key of
-    /// another shard faults anyway.
+    /// Returns the shard whose descriptor governs `key`. In apply, accessing a key of another shard
+    /// stops the call anyway.
     fn shard(&self, key: &[u8]) -> ShardId {
         self.call.shard.unwrap_or_else(|| self.call.router.shard(key))
     }
@@ -156,9 +156,12 @@ impl Access<'_> {
         if let Some((_, descriptor)) = self.call.descriptors.iter().find(|(it, _)| *it == id) {
             return Ok(descriptor.clone());
         }
-        let stored = self.call.view().get(&self.descriptor_key(shard)?)?;
+        let stored = self.call.view().inner.get(&self.descriptor_key(shard)?)?;
         let stored = stored.ok_or_else(|| unregistered(&self.table.schema.name))?.value;
-        self.fuel.charge(SCHEMA_BYTE_FUEL * stored.as_bytes().len() as u64, 0)?;
+        // Fuel must not depend on the number of shards.
+        if self.call.descriptors.iter().all(|((position, _), _)| *position != self.position) {
+            self.fuel.charge(SCHEMA_BYTE_FUEL * stored.as_bytes().len() as u64, 0)?;
+        }
         let descriptor = self.table.admit(stored)?;
         self.call.descriptors.push((id, descriptor.clone()));
         Ok(descriptor)
@@ -171,7 +174,7 @@ impl Store for Access<'_> {
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, CallStop> {
         self.fuel.charge(HOST_CALL_FUEL, key.len())?;
-        let value = self.call.overlay.value(self.call.view(), &self.call.key(key)?)?;
+        let value = self.call.overlay.value(&self.call.view(), &self.call.key(key)?)?;
         let Some(value) = value.as_ref().map(Value::as_bytes) else { return Ok(None) };
         self.fuel.charge(0, value.len()).map(|()| Some(value.to_vec()))
     }
@@ -182,7 +185,7 @@ impl Store for Access<'_> {
         let (view, overlay) = self.call.parts();
         match value.map(Value::new) {
             Some(value) => overlay.put(key, value.map_err(|it| CallStop::Length(it.to_string()))?),
-            None => overlay.delete(view, key).map(drop),
+            None => overlay.delete(&view, key).map(drop),
         }
     }
 
@@ -191,14 +194,15 @@ impl Store for Access<'_> {
             return Ok(());
         }
         let mut all = vec![];
-        for key in keys {
-            all.extend([self.call.key(key)?, self.descriptor_key(self.shard(key))?]);
+        // An invalid key stops the call when it is read, as it does in apply.
+        for key in keys.filter_map(|key| self.call.key(key).ok()) {
+            all.extend([self.descriptor_key(self.shard(key.as_bytes()))?, key]);
         }
-        Ok(self.call.view().prefetch(&all)?)
+        Ok(self.call.view().inner.prefetch(&all)?)
     }
 
     fn use_global_index(&mut self) -> Result<(), CallStop> {
-        if self.call.shard.is_some() { Err(GuestFault::GlobalIndex.into()) } else { Ok(()) }
+        self.call.allow_cross_shard()
     }
 }
 
@@ -223,7 +227,7 @@ impl CallStore for Access<'_> {
         let range = KeyRange::from(&range.start..&range.end);
         self.call.check_range(&range)?;
         let mut pay = |bytes| self.fuel.charge(SCAN_ENTRY_FUEL, bytes);
-        let page = scan(&self.call.overlay, self.call.view(), &range, reverse, limit, &mut pay)?;
+        let page = scan(&self.call.overlay, &self.call.view(), &range, reverse, limit, &mut pay)?;
         let items =
             page.items.into_iter().map(|(key, it)| (key, it.value.as_bytes().to_vec())).collect();
         Ok(Page { items, more: page.more })

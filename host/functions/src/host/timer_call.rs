@@ -73,9 +73,6 @@ impl<'a> Reader<'a> {
             self.val(ty).ok_or_else(|| format!("argument {name} of {function} must be a {ty}"))
         });
         let vals = vals.collect::<Result<Vec<_>, _>>()?;
-        if signature.routing.cross_shard {
-            return Err(format!("{function} is cross-shard, but a timer runs on one shard"));
-        }
         if let Some(argument) = signature.tag_name() {
             let key = signature.routing.key(function, &vals);
             if key.is_none_or(|key| tag(key.as_bytes()) != tag(name.as_bytes())) {

@@ -112,6 +112,7 @@ impl Shard {
     ) -> Result<CallResult, HostError> {
         let args = encode_vals(args).unwrap();
         let input = CallInput {
+            cross_shard: false,
             component,
             function,
             args: &args,

@@ -7,7 +7,6 @@
 //! failures.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;
@@ -101,7 +100,6 @@ async fn renew(access: &AccessControl) -> Result<(), ErrorReply> {
 /// Guarantees that the scope is derived from this node's access list and settings, regardless of
 /// what the client sent. A timer's scope is recomputed for each run.
 pub fn stamp(access: &AccessControl, principal: Option<&CallerPrincipal>, request: &mut Request) {
-    let single_tag = access.checks_tags.load(Ordering::Relaxed) && !request.is_cross_shard_call();
     let call: &mut Call = match request {
         Request::Write { command: Command::Call(call), .. }
         | Request::CrossShardCall { call, .. } => call,
@@ -111,11 +109,10 @@ pub fn stamp(access: &AccessControl, principal: Option<&CallerPrincipal>, reques
         | Request::Subscribe { query, .. } => &mut query.call,
         _ => return,
     };
-    call.scope = CallScope { single_tag, ..scope_of(access, principal, call) };
+    call.scope = scope_of(access, principal, call);
 }
 
-/// Returns a call's scope under the current access list, preserving the call's `single_tag`
-/// restriction.
+/// Returns a call's scope under the current access list, preserving the call's `cross_shard`.
 pub fn scope_of(
     access: &AccessControl,
     principal: Option<&CallerPrincipal>,
@@ -125,6 +122,6 @@ pub fn scope_of(
     CallScope {
         keys,
         principal: principal.cloned().map(Box::new),
-        single_tag: call.scope.single_tag,
+        cross_shard: call.scope.cross_shard,
     }
 }

@@ -3,7 +3,6 @@
 //! Out of scope: the operations on it, which the other files in this module implement.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use crate::access::audit_queue::AuditQueue;
 use crate::access::grants::Grants;
@@ -16,15 +15,13 @@ pub struct AccessControl {
     pub grants: Arc<Grants>,
     pub budgets: Budgets,
     pub audit_queue: Arc<AuditQueue>,
-    /// If set, rejects calls that use keys whose tag differs from that of the call's key.
-    pub checks_tags: AtomicBool,
 }
 
 impl AccessControl {
     /// Creates the state used until an access list is loaded.
     pub fn new(node: Arc<LocalNode>) -> Self {
         let grants = Arc::new(Grants::new(node.opener().identity.clients.iter().copied()));
-        let (budgets, audit_queue, checks_tags) = Default::default();
-        Self { node, grants, budgets, audit_queue, checks_tags }
+        let (budgets, audit_queue) = Default::default();
+        Self { node, grants, budgets, audit_queue }
     }
 }

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use aspen_core::access::{Grant, Ledger, Permission, Tenant};
-use aspen_core::entry::{Claim, Command};
+use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, LayoutId, Owner, RequestId, ShardId};
 use aspen_core::key::Kind;
 use aspen_core::state::{Internal, Quota, Resident, TimerQueue};
+use aspen_core::transaction::Claim;
+use aspen_core::two_phase::Requester;
 use aspen_core::view::View;
 use aspen_net::Origin;
 use aspen_protocol::{ErrorReply, Holdings};
 use tokio::sync::MutexGuard;
 
 use crate::access::usage::KnownClient;
-use crate::cross_shard::Requester;
 use crate::peer::Viewer;
 use crate::replica::failed;
 use crate::replication::{LocalNode, synced_leader};
@@ -81,9 +82,8 @@ impl<'a> Sender<'a> {
     }
 
     pub fn requester(&self, request: RequestId) -> Requester {
-        let claim = self.claim.clone();
-        let layout = self.layout;
-        Requester { caller: self.caller(), owner: self.owner(), request, claim, layout }
+        let claim = self.claim.as_deref().cloned().map(Box::new);
+        Requester { caller: self.caller(), request: Some(request), claim }
     }
 
     /// Returns the client's key if it is not an administrator and therefore needs an invitation to

@@ -6,44 +6,75 @@ use std::time::Duration;
 
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{Caller, TxnId};
+use aspen_core::ids::{Caller, Timestamp, TxnId};
 use aspen_core::key::KeyRange;
 use aspen_core::refusal::Refusal;
-use aspen_core::two_phase::{CommitReply, Decide, Decision};
-use aspen_net::Backoff;
+use aspen_core::two_phase::{Decide, Decision};
 use aspen_protocol::ErrorReply;
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::cross_shard::attempts::Attempts;
 use crate::limits::{FINISH_WAIT, LOCK_RESOLVE_DELAY, LOCKED_WAIT, OPERATION_ROUND_TRIPS};
 use crate::peer::{LeaderReply, LeaderRequest};
-use crate::replica::{Replica, ReplicaError, failed};
+use crate::replica::{Replica, ReplicaError, WaiterId};
 use crate::replication::{LocalNode, send_to_leader};
 
 /// If the outcome says that the entry was blocked by a lock, returns the transaction that holds the
 /// lock.
 pub fn locked_by(outcome: &[u8]) -> Option<TxnId> {
-    let refused = Outcome::is_refusal(outcome).then(|| decode(outcome).ok()).flatten();
-    match refused {
-        Some(Outcome::Refused(Refusal::Locked { by })) => Some(by),
-        _ => None,
+    if let Refusal::Locked { by } = Outcome::refusal_of(outcome)? { Some(by) } else { None }
+}
+
+/// A single-shard request that may be blocked. Once it has waited, younger attempts let it retry
+/// first, until it is dropped.
+pub struct Waiter<'a> {
+    node: &'a LocalNode,
+    replica: &'a Replica,
+    /// How long the request may wait in total.
+    limit: Duration,
+    /// The timestamp of a write's entry, which is its priority.
+    stamp: Option<Timestamp>,
+    blocked: Option<(WaiterId, Instant)>,
+}
+
+impl<'a> Waiter<'a> {
+    pub fn for_read(node: &'a LocalNode, replica: &'a Replica) -> Self {
+        Self { node, replica, limit: LOCKED_WAIT, stamp: None, blocked: None }
+    }
+
+    pub fn for_write(
+        node: &'a LocalNode,
+        replica: &'a Replica,
+        stamp: Timestamp,
+        limit: Duration,
+    ) -> Self {
+        Self { node, replica, limit, stamp: Some(stamp), blocked: None }
+    }
+
+    /// Waits for a blocking attempt to finish. Fails when the request's time is up.
+    pub async fn wait(&mut self, by: TxnId) -> Result<(), ErrorReply> {
+        let Self { node, replica, limit, stamp, .. } = *self;
+        let (id, until) = *self.blocked.get_or_insert_with(|| {
+            let id = replica.lock_waiters.new_id(stamp.unwrap_or_else(|| replica.now()));
+            (id, Instant::now() + node.timing().allow(limit, OPERATION_ROUND_TRIPS))
+        });
+        replica.lock_waiters.block(id, by);
+        let is_free = Instant::now() < until && Box::pin(unlocked(node, replica, by, until)).await;
+        if is_free { Ok(()) } else { Err(in_progress(by)) }
     }
 }
 
-/// Waits for a blocking transaction to finish. Fails once `until` has passed.
-pub async fn wait_for(
-    node: &LocalNode,
-    replica: &Replica,
-    by: TxnId,
-    until: Instant,
-) -> Result<(), ErrorReply> {
-    if Instant::now() >= until {
-        let reason = format!("transaction {by} is still in progress on this shard");
-        return Err(ErrorReply::Unavailable { reason });
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.blocked.inspect(|(id, _)| self.replica.lock_waiters.remove(*id));
     }
-    unlocked(node, replica, by, until).await;
-    Ok(())
+}
+
+fn in_progress(txn: TxnId) -> ErrorReply {
+    ErrorReply::Unavailable {
+        reason: format!("transaction {txn} is still in progress on this shard"),
+    }
 }
 
 /// Waits for the transactions that hold write locks in `range` now. Transactions that are prepared
@@ -53,46 +84,51 @@ pub async fn wait_for_writers(
     replica: &Replica,
     range: &KeyRange,
 ) -> Result<(), ErrorReply> {
-    let range = range.clone();
-    let prepared =
-        replica.reader.inspect(move |_, resident, _| Ok(resident.locks.writers_in(&range)));
     let until = Instant::now() + LOCKED_WAIT;
-    for by in prepared.await.map_err(failed)? {
-        unlocked(node, replica, by, until).await;
-        if Instant::now() >= until {
-            let reason = format!("transaction {by} is still in progress on this shard");
-            return Err(ErrorReply::Unavailable { reason });
+    for by in replica.reader.locks().writers_in(range) {
+        if !unlocked(node, replica, by, until).await {
+            return Err(in_progress(by));
         }
     }
     Ok(())
 }
 
-/// Waits for a transaction to release its locks on this replica, with `until` as the deadline.
-/// Resolves the locks if the wait is too long.
-pub async fn unlocked(node: &LocalNode, replica: &Replica, txn: TxnId, until: Instant) {
-    let patient = Instant::now() + node.timing().allow(LOCK_RESOLVE_DELAY, OPERATION_ROUND_TRIPS);
-    let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
-    loop {
-        let inspect = move |locks: &aspen_core::two_phase::Locks| {
-            locks.prepared(&txn).map(|held| held.prepare_id)
-        };
-        let held = replica.reader.inspect(move |_, resident, _| Ok(inspect(&resident.locks))).await;
-        let Ok(Some(prepare_id)) = held else { return };
-        let now = Instant::now();
-        if now >= until {
-            return;
+/// Waits for an attempt to release its locks on this replica, and resolves them if that takes too
+/// long. Returns false if they are still held at `until`.
+pub async fn unlocked(node: &LocalNode, replica: &Replica, txn: TxnId, until: Instant) -> bool {
+    let held = || replica.reader.locks().prepared(&txn).map(|held| held.prepare_id);
+    let released = async {
+        while let (changed, Some(_)) = (replica.reader.locks_changed(), held()) {
+            changed.await;
         }
-        if now >= patient && replica.leader() == Some(node.id()) {
-            resolve(node, replica, txn, prepare_id).await;
+    };
+    let resolving = async {
+        while !node.is_stopping() {
+            sleep(node.timing().allow(LOCK_RESOLVE_DELAY, OPERATION_ROUND_TRIPS)).await;
+            if let Some(prepare_id) = held().filter(|_| replica.leader() == Some(node.id())) {
+                Box::pin(resolve(node, replica, txn, prepare_id)).await;
+            }
         }
-        sleep(backoff.pause()).await;
+    };
+    tokio::select! {
+        biased;
+        () = released => true,
+        () = sleep_until(until) => false,
+        () = resolving => false,
     }
 }
 
 /// Fetches and applies the decision for an attempt. Runs on the leader of the locked shard.
 pub async fn resolve(node: &LocalNode, replica: &Replica, txn: TxnId, prepare_id: u64) {
-    let response =
-        send_to_leader(node, txn.coordinator, LeaderRequest::Settle(txn), FINISH_WAIT).await;
+    let settled = send_to_leader(node, txn.coordinator, LeaderRequest::Settle(txn), FINISH_WAIT);
+    let held = replica.reader.locks().prepared(&txn).cloned();
+    let response = if held.is_some_and(|it| it.prepare_id == prepare_id && !it.is_prepared()) {
+        // Dropping a reservation is always safe, so it does not wait for a new coordinator.
+        let wait = node.timing().allow(LOCK_RESOLVE_DELAY, OPERATION_ROUND_TRIPS);
+        timeout(wait, settled).await.unwrap_or(Some(LeaderReply::Settled(Some(Decision::Abort))))
+    } else {
+        settled.await
+    };
     if let Some(LeaderReply::Settled(Some(decision))) = response {
         let finish = Command::Finish(decision.finish(txn, replica.id, prepare_id));
         // If this fails, the next request that hits the lock tries again to resolve it.
@@ -111,11 +147,10 @@ pub async fn settle(
     if attempts.has(&txn) {
         return Ok(None);
     }
-    let decide = Decide { txn, decision: Decision::Abort, response: CommitReply::Results(vec![]) };
-    let command = Command::Decide(decide);
+    let command = Command::Decide(Decide::abort(txn));
     let outcome = replica.propose(replica.encoded_entry(Caller::LOCAL, None, command)).await?;
     match decode(&outcome) {
-        Ok(Outcome::Decided(decision)) => Ok(Some(decision)),
+        Ok(Outcome::Decided(decision, _)) => Ok(Some(decision)),
         _ => Ok(None),
     }
 }

@@ -3,22 +3,28 @@
 //! Guarantees that a result, even an error or a fault, is returned only if it was computed from one
 //! snapshot. Out of scope: why the snapshot is consistent (`reads/snapshot.rs`).
 
-use aspen_core::cross_shard::Split;
+use std::time::Duration;
+
+use aspen_core::apply::ReadTrace;
+use aspen_core::cross_shard::{CrossShardCall, Group, GroupView, ReadCache, Run};
 use aspen_core::entry::{DryRun, Outcome, QueryReply};
 use aspen_core::function::{Call, CallResult};
 use aspen_core::ids::{Caller, Revision, ShardId};
-use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
-use aspen_core::transaction::{Operation, Transact};
+use aspen_core::two_phase::Requester;
 use aspen_core::view::At;
-use aspen_protocol::ErrorReply;
+use aspen_net::PeerId;
+use aspen_protocol::{Consistency, ErrorReply};
+use aspen_store::CallRun;
 use tokio::time::Instant;
 
 use crate::functions::dependencies::Dependencies;
-use crate::functions::read_ahead::{CallFailure, CompleteRun, run};
-use crate::functions::runner::FunctionRunner;
+use crate::functions::runner::{FunctionRunner, Measured};
+use crate::functions::scheduler::Executor;
+use crate::functions::shard_reads::{ReadState, ShardReads, report_of, resolve_local, with_shards};
 use crate::limits::CROSS_SHARD_WAIT;
 use crate::reads::Snapshot;
+use crate::replica::Replica;
 use crate::replication::local_leader;
 
 /// Runs a call without side effects, on the latest state or as of `at`. `shard` owns its key.
@@ -46,21 +52,14 @@ pub async fn query_cross_shard(
         }
     };
     loop {
-        let reply = match run(runner, &replica, caller, call, rand::random(), Some(&snapshot)).await
-        {
-            Ok(ran) => {
-                let dependencies = Dependencies::of_snapshot(node.router(), &snapshot, &ran);
-                (reply(node.router(), ran), dependencies)
-            }
-            Err(CallFailure::Refusal(refusal)) => (refused(refusal), Dependencies::unknown()),
+        let reply = match run(runner, &replica, caller, call, &snapshot).await {
+            Ok(reply) => reply,
             // A large write since the snapshot cannot be undone, but a new snapshot includes it.
-            Err(CallFailure::Refused(ErrorReply::ValueNotKept { .. }))
-                if at.is_none() && Instant::now() < until =>
-            {
+            Err(ErrorReply::ValueNotKept { .. }) if at.is_none() && Instant::now() < until => {
                 snapshot = Snapshot::latest(node).await?;
                 continue;
             }
-            Err(CallFailure::Refused(error)) => return Err(error),
+            Err(error) => return Err(error),
         };
         if snapshot.validate(node).await? {
             return Ok(reply);
@@ -72,22 +71,52 @@ pub async fn query_cross_shard(
     }
 }
 
-fn reply(router: ShardRouter, ran: CompleteRun) -> QueryReply {
-    let CompleteRun { mut result, reads, trace, .. } = ran;
-    let log = result.take_lines();
-    let CallResult { end, fuel, writes, .. } = result;
-    // A dry run reports the limits that the commit would exceed.
-    if !writes.is_empty() {
-        let then = writes.iter().cloned().map(Operation::Write).collect();
-        if let Err(refusal) = Split::new(&router, &Transact { reads, then, ..Transact::default() })
-        {
-            return refused(refusal);
-        }
-    }
+/// Runs the function once on a snapshot.
+async fn run(
+    runner: &FunctionRunner,
+    replica: &Replica,
+    caller: Caller,
+    call: &Call,
+    snapshot: &Snapshot,
+) -> Result<(QueryReply, Dependencies), ErrorReply> {
+    let FunctionRunner { node, access, scheduler, call_threads, .. } = runner;
+    let arrived = Instant::now();
+    replica.ready(Consistency::Linearizable).await?;
+    let Some((resolved, header)) = resolve_local(replica, call)? else {
+        return Ok((refused(Refusal::ComponentUnknown), Dependencies::unknown()));
+    };
+    let owner = access.grants.owner(PeerId::from_bytes(*caller.as_bytes()));
+    let slot = call_threads.slot(owner, node.functions().may_be_large(&resolved.component)).await;
+    let estimate = scheduler.estimate(owner, call);
+    let permit = scheduler.admit(owner, Executor::Background, &[estimate]).await?;
+    let time =
+        if snapshot.is_historical { snapshot.time } else { snapshot.time.max(replica.now()) };
+    let requester = Requester { caller, request: None, claim: None };
+    let seed = rand::random();
+    let own = CrossShardCall { call: call.clone(), requester, seed, timer: None, resolved, header };
+    let work = move |reads: &ShardReads<'_>| {
+        let mut cache = ReadCache::new(header.router);
+        let group = Group::default();
+        let view = GroupView::new(reads, &mut cache, &group);
+        let traced = ReadTrace::new(&view);
+        let (result, micros) = reads.timed(|functions| own.run(functions, &traced, time))?;
+        let trace = traced.into_reads();
+        let run = Run { result, footprint: view.into_footprint(), time, micros };
+        Ok::<_, ErrorReply>((report_of(&own, &run), run, trace))
+    };
+    let ran = with_shards(node, replica, (slot, Some(permit)), ReadState::Snapshot(snapshot), work);
+    let (report, mut run, (reads, more_reads)) = ran.await??;
+    let took = Duration::from_micros(run.micros);
+    let cost = CallRun { call, quantum: None, took, report: report.as_ref() };
+    scheduler.record_run(owner, Executor::Background, cost);
+    Measured { report, took }.record_query(replica, &call.function, arrived.elapsed());
+    let dependencies = Dependencies::of_snapshot(header.router, snapshot, &run);
+    let log = run.result.take_lines();
+    let CallResult { end, fuel, writes, .. } = run.result;
     // A snapshot of several shards has no single revision.
     let outcome = Outcome::of_call(end, Revision::default(), fuel, writes.len() as u32);
-    let (reads, more_reads) = trace;
-    QueryReply { outcome, dry_run: Some(DryRun { reads, more_reads, writes, log }) }
+    let dry_run = Some(DryRun { reads, more_reads, writes, log });
+    Ok((QueryReply { outcome, dry_run }, dependencies))
 }
 
 fn refused(refusal: Refusal) -> QueryReply {

@@ -7,16 +7,15 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use aspen_core::cross_shard::{Footprint, Run};
 use aspen_core::function::{CallInput, CallResult, Functions, Observed};
 use aspen_core::ids::{ComponentHash, ProfileId, Revision, ShardId};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::placement::ShardRouter;
 use aspen_core::sync::Mutex;
-use aspen_core::transaction::Read;
 use aspen_core::view::{Components, HostError, Record, View};
 use bytes::Bytes;
 
-use crate::functions::read_ahead::CompleteRun;
 use crate::reads::Snapshot;
 
 /// The inputs that a function read.
@@ -30,19 +29,21 @@ pub struct Dependencies {
 impl Dependencies {
     /// Describes an interrupted run, whose result may differ for another caller or at a later time.
     pub fn unknown() -> Self {
-        Self { reads: BTreeMap::new(), observed: Observed { caller: true, time: true } }
+        Self {
+            reads: BTreeMap::new(),
+            observed: Observed { caller: true, time: true, ..Observed::default() },
+        }
     }
 
     /// Describes a cross-shard query.
-    pub(super) fn of_snapshot(router: ShardRouter, snapshot: &Snapshot, ran: &CompleteRun) -> Self {
+    pub(super) fn of_snapshot(router: ShardRouter, snapshot: &Snapshot, ran: &Run) -> Self {
         let mut reads = BTreeMap::new();
-        for read in &ran.reads {
-            let (shard, range) = match read {
-                Read::Key { key, .. } => (router.shard(key.as_bytes()), only(key)),
-                Read::Range { range, shard, .. } => {
-                    (shard.expect("`ReadAhead` names the shard of each range"), range.clone())
-                }
-            };
+        let Footprint { keys, ranges, .. } = &ran.footprint;
+        let keys = keys.keys().map(|key| (router.shard(key.as_bytes()), only(key)));
+        let ranges = ranges.iter().flat_map(|(range, _)| {
+            router.range_shards(range).into_iter().map(|shard| (shard, range.clone()))
+        });
+        for (shard, range) in keys.chain(ranges) {
             let after = snapshot.included.get(&shard).copied().unwrap_or_default();
             reads.entry(shard).or_insert((after, vec![])).1.push(range);
         }

@@ -14,7 +14,7 @@ use aspen_core::entry::{Outcome, QueryReply};
 use aspen_core::function::{Call, Functions};
 use aspen_core::ids::{Caller, Owner, ProfileId, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_core::state::{Header, Resident, TimerId};
+use aspen_core::state::{Header, TimerId};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
 use aspen_net::PeerId;
@@ -24,12 +24,12 @@ use aspen_store::PinnedView;
 use tokio::time::Instant;
 
 use crate::access::Sender;
-use crate::cross_shard::wait_for;
+use crate::cross_shard::Waiter;
 use crate::functions::cross_shard_query::query_cross_shard;
 use crate::functions::dependencies::{Dependencies, Tracker};
 use crate::functions::runner::{FunctionRunner, Reporter, run_admitted, run_in_background};
 use crate::functions::scheduler::Scheduler;
-use crate::limits::{BATCH_READ_BYTES, BATCHED_CALL_MAX, LOCKED_WAIT, LOG_WORK};
+use crate::limits::{BATCH_READ_BYTES, BATCHED_CALL_MAX, LOG_WORK};
 use crate::reads::{historical, reserve_view};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_leader, local_replica};
@@ -53,7 +53,7 @@ pub async fn query(
 }
 
 /// Runs linearizable queries in sequence, with one read index and one view. Defers those that are
-/// not known to be short, and all of them if the shard holds cross-shard locks.
+/// not known to be short, and those that meet a lock.
 pub async fn query_batch(
     runner: &FunctionRunner,
     sender: &Sender<'_>,
@@ -70,7 +70,7 @@ pub async fn query_batch(
         (estimate.cost <= BATCHED_CALL_MAX).then_some(((at, call), estimate))
     });
     let (calls, estimates): (Vec<_>, Vec<_>) = short.unzip();
-    if calls.is_empty() || replica.reader.status().header.prepared > 0 {
+    if calls.is_empty() {
         return Ok(replies);
     }
     replica.ready(Consistency::Linearizable).await?;
@@ -80,19 +80,22 @@ pub async fn query_batch(
     let reporter = Reporter::new(node.functions().clone(), None);
     let reader = replica.reader.clone();
     let work = move |scheduler: &Scheduler| {
-        reader.read(|view, header| {
-            let none = Locks::default();
+        reader.read_with_locks(|view, locks, header| {
             let mut done = Vec::with_capacity(runs.len());
             let mut spent = Duration::ZERO;
             let mut bytes = 0;
             for (at, run) in runs {
-                if header.prepared > 0 || spent > LOG_WORK || bytes > BATCH_READ_BYTES {
+                if spent > LOG_WORK || bytes > BATCH_READ_BYTES {
                     break;
                 }
-                let query = |functions: &dyn Functions| run.on(functions, view, &none, header);
+                let query = |functions: &dyn Functions| run.on(functions, view, locks, header);
                 let (reply, measured) = reporter.measure(scheduler, owner, &run.call, query);
                 spent += measured.took;
-                let reply = respond(reply?, false);
+                let reply = reply?;
+                if reply.locked_by().is_some() {
+                    continue;
+                }
+                let reply = respond(reply, false);
                 bytes += encoded_len(&reply);
                 done.push((at, run.call.function, reply, measured));
             }
@@ -142,7 +145,7 @@ pub async fn query_historical(
     let view = historical(node, &replica, KeyRange::all(), at).await?;
     let run = QueryRun::new(node, sender.origin.id, shard, view.header().clock, call);
     let run = QueryRun { dry_run, ..run };
-    respond(run.on_view(runner, &replica, view, Locks::default()).await?, dry_run)
+    respond(run.on_view(runner, &replica, view).await?, dry_run)
 }
 
 /// Runs a call on a state with the requested freshness.
@@ -165,15 +168,11 @@ async fn run_query(
         arrived,
         ..QueryRun::new(node, from, shard, replica.now(), call)
     };
-    let until = Instant::now() + LOCKED_WAIT;
+    let mut waiter = Waiter::for_read(node, &replica);
     loop {
-        let queried = match run.without_locks(runner, &replica).await? {
-            Some(queried) => Some(queried),
-            None => run.with_locks(runner, &replica).await?,
-        };
-        let Some(queried) = queried else { continue };
+        let queried = run.on_latest(runner, &replica).await?;
         match queried.locked_by() {
-            Some(by) => wait_for(node, &replica, by, until).await?,
+            Some(by) => waiter.wait(by).await?,
             None => return Ok(queried),
         }
     }
@@ -204,6 +203,7 @@ impl QueryRun {
             owner: Owner::ADMIN,
             profile,
             quantum: None,
+            priority: Timestamp::default(),
         };
         QueryRun {
             functions: node.functions().clone(),
@@ -214,45 +214,19 @@ impl QueryRun {
         }
     }
 
-    /// Runs the function on the latest state. Returns `None` if the shard holds cross-shard locks.
-    async fn without_locks(
+    /// Runs the function on the latest state. A function that reads a locked key waits and runs
+    /// again, so it never misses a write acknowledged on another shard.
+    async fn on_latest(
         &self,
         runner: &FunctionRunner,
         replica: &Replica,
-    ) -> Result<Option<QueryReply>, ErrorReply> {
+    ) -> Result<QueryReply, ErrorReply> {
         let reader = replica.reader.clone();
         let here = self.clone();
-        let none = Locks::default();
         let work = move |functions: &dyn Functions| {
-            reader.read(|view, header| match header.prepared {
-                0 => here.on(functions, view, &none, header).map(Some),
-                _ => Ok(None),
-            })
+            reader.read_with_locks(|view, locks, header| here.on(functions, view, locks, header))
         };
         self.run(runner, replica, work).await
-    }
-
-    /// Runs the function on a pinned view. Locks are kept in memory outside the view, so the view
-    /// and the locks are captured together between two apply batches. Returns `None` if they cannot
-    /// be captured. A function that reads a locked key waits and reruns, so it never misses a write
-    /// acknowledged on another shard.
-    async fn with_locks(
-        &self,
-        runner: &FunctionRunner,
-        replica: &Replica,
-    ) -> Result<Option<QueryReply>, ErrorReply> {
-        let (sender, locks) = std::sync::mpsc::channel();
-        let inspect = move |resident: &Resident| {
-            // The receiver is read below, so the send result can be ignored.
-            let _ = sender.send(resident.locks.clone());
-            None::<()>
-        };
-        let Ok((view, gate)) = replica.reader.pin(inspect).await.map_err(failed)? else {
-            return Ok(None);
-        };
-        drop(gate);
-        let locks = locks.try_recv().unwrap_or_default();
-        self.on_view(runner, replica, view, locks).await.map(Some)
     }
 
     /// Runs the function on a view of `replica`.
@@ -261,11 +235,10 @@ impl QueryRun {
         runner: &FunctionRunner,
         replica: &Replica,
         view: PinnedView,
-        locks: Locks,
     ) -> Result<QueryReply, ErrorReply> {
         let here = self.clone();
         let work = move |functions: &dyn Functions| {
-            view.read(|view, header| here.on(functions, view, &locks, header))
+            view.read(|view, header| here.on(functions, view, &Locks::default(), header))
         };
         self.run(runner, replica, work).await
     }

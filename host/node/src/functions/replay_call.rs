@@ -6,11 +6,12 @@
 
 use aspen_core::apply::Context;
 use aspen_core::change::{Cause, ChangeSet};
-use aspen_core::function::{Call, CallScope, Functions};
+use aspen_core::entry::Outcome;
+use aspen_core::function::{Call, CallScope, Functions, GuestFault};
 use aspen_core::ids::{ComponentRef, Owner, Revision};
 use aspen_core::key::KeyRange;
 use aspen_core::two_phase::Locks;
-use aspen_core::view::At;
+use aspen_core::view::{At, HostError};
 use aspen_net::PeerId;
 use aspen_protocol::request::ReplayCall;
 use aspen_protocol::{ErrorReply, ReplayedCall};
@@ -44,8 +45,17 @@ pub async fn replay_call(
     let profile = view.header().profile;
     let router = view.header().router;
     let seed = revision.get();
-    let context =
-        Context { shard, router, time, seed, caller, owner: Owner::ADMIN, profile, quantum: None };
+    let context = Context {
+        shard,
+        router,
+        time,
+        seed,
+        caller,
+        owner: Owner::ADMIN,
+        profile,
+        quantum: None,
+        priority: time,
+    };
     // The change log records only the caller's key, so use the caller's current roles.
     let client = runner.access.grants.find(PeerId::from_bytes(*caller.as_bytes()));
     let principal = client.and_then(|client| client.principal.get().cloned());
@@ -56,8 +66,8 @@ pub async fn replay_call(
         let scope = CallScope { principal: principal.clone().map(Box::new), ..Default::default() };
         Call { key, component: ComponentRef::Hash(component), function, args, reads: vec![], scope }
     };
-    let was = call(old);
-    let now = call(component);
+    let mut was = call(old);
+    let mut now = call(component);
     // The change log does not record the alias, whose fuel limit the call may have needed.
     let aliases = replica.reader.read(|view, _| view.components().aliases()).map_err(failed)?;
     let limits = aliases.iter().filter(|(_, it)| it.mentions(&old)).map(|(_, it)| it.fuel_limit);
@@ -72,7 +82,14 @@ pub async fn replay_call(
                 aspen_core::apply::dry_run(view, &none, &header, functions, &context, call)
             })
         };
-        run(&was).and_then(|was| Ok((was, run(&now)?)))
+        let mut original = run(&was)?;
+        // The call committed, so its caller had allowed it to cross shards.
+        if matches!(original.outcome, Outcome::Faulted { fault: GuestFault::OtherTag { .. }, .. }) {
+            was.scope.cross_shard = true;
+            now.scope.cross_shard = true;
+            original = run(&was)?;
+        }
+        Ok::<_, HostError>((original, run(&now)?))
     };
     let (was, now) =
         run_in_background(runner, functions, asker, &admitted, work).await?.0.map_err(failed)?;

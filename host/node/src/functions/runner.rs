@@ -19,8 +19,12 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::access::AccessControl;
+use crate::cross_shard::Attempts;
+use crate::functions::group_queues::GroupQueues;
+use crate::functions::guest_threads::GuestThreads;
 use crate::functions::scheduler::{Estimate, Executor, Scheduler};
 use crate::functions::seeds::Seeds;
+use crate::limits::{CALL_THREADS, GROUP_THREADS};
 use crate::replica::Replica;
 use crate::replication::LocalNode;
 
@@ -30,12 +34,37 @@ pub struct FunctionRunner {
     pub access: Arc<AccessControl>,
     pub scheduler: Arc<Scheduler>,
     pub seeds: Seeds,
+    pub(super) attempts: Arc<Attempts>,
+    pub(super) groups: GroupQueues,
+    pub(super) call_threads: GuestThreads,
+    /// Groups hold reservations, so they do not queue behind first runs and queries.
+    pub(super) group_threads: GuestThreads,
+}
+
+impl FunctionRunner {
+    pub fn new(
+        node: Arc<LocalNode>,
+        access: Arc<AccessControl>,
+        scheduler: Arc<Scheduler>,
+        attempts: Arc<Attempts>,
+    ) -> Self {
+        Self {
+            node,
+            access,
+            scheduler,
+            seeds: Seeds::random(),
+            attempts,
+            groups: GroupQueues::default(),
+            call_threads: GuestThreads::new(CALL_THREADS),
+            group_threads: GuestThreads::new(GROUP_THREADS),
+        }
+    }
 }
 
 /// The measurements of one run on a background thread.
 pub struct Measured {
     /// `None` if the function did not run to its end.
-    report: Option<CallReport>,
+    pub report: Option<CallReport>,
     pub took: Duration,
 }
 

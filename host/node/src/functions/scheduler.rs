@@ -12,9 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aspen_core::codec::decode;
 use aspen_core::entry::Outcome;
-use aspen_core::function::Call;
+use aspen_core::function::{Call, Contention};
 use aspen_core::ids::{Owner, ShardId};
 use aspen_core::refusal::Refusal;
 use aspen_core::sync::{Mutex, MutexGuard};
@@ -89,13 +88,15 @@ impl Scheduler {
         call: &Call,
         count: usize,
         took: Duration,
+        lock_waits: u64,
     ) {
         let last = self.inner.lock().costs.last(FunctionId::new(owner, call));
         let Some((component, ran)) = last else { return };
         let micros = took.saturating_sub(ran).as_micros() as u64;
-        replica
-            .reader
-            .record_calls(|log| log.record_queue_time(component, &call.function, micros, count));
+        let contention = &Contention { lock_waits, ..Contention::default() };
+        replica.reader.record_calls(|log| {
+            log.record_queue_time(component, &call.function, micros, count, contention)
+        });
     }
 
     /// Waits until the calls of one principal may run together.
@@ -212,8 +213,7 @@ impl Scheduler {
 
 /// Returns true if an encoded outcome asks for the call to be proposed again.
 pub fn is_preempted(outcome: &[u8]) -> bool {
-    Outcome::is_refusal(outcome)
-        && matches!(decode(outcome), Ok(Outcome::Refused(Refusal::Preempted)))
+    Outcome::refusal_of(outcome) == Some(Refusal::Preempted)
 }
 
 impl Permit {

@@ -12,24 +12,26 @@ use std::sync::{Arc, Weak};
 use aspen_core::access::AccessList;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Entry, EntryBatch};
-use aspen_core::function::Call;
+use aspen_core::entry::{Command, Entry, EntryBatch, Outcome};
 use aspen_core::ids::{Caller, Name, Owner, Revision, ShardId, Timestamp};
+use aspen_core::refusal::Refusal;
 use aspen_core::state::{Header, QueuedTimer, Timer, TimerId, TimerPage, TimerQueue, TimerState};
 use aspen_core::view::{HostError, View};
 use aspen_net::PeerId;
 use aspen_protocol::authorize::authorize_timer;
 use aspen_protocol::{ErrorReply, cost, request};
 use bytes::Bytes;
+use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, timeout};
 
 use crate::access::{self, KnownClient, Meter, budgets};
-use crate::cross_shard::{locked_by, wait_for};
+use crate::cross_shard::{Waiter, locked_by, wait_for_writers};
+use crate::functions::cross_shard_call::fire_cross_shard;
 use crate::functions::runner::FunctionRunner;
 use crate::functions::scheduler::{Estimate, Executor, is_preempted};
 use crate::limits::{
-    EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LOCKED_WAIT, TIMER_BATCH_BYTES, TIMER_BATCH_MAX,
+    EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, RESERVE_WAIT, TIMER_BATCH_BYTES, TIMER_BATCH_MAX,
     TIMER_LOOKAHEAD_MS, TIMER_REWIND_INTERVAL,
 };
 use crate::replica::{Replica, failed};
@@ -51,7 +53,7 @@ struct Progress {
 struct BatchEnd {
     /// The number of timers that fired or were locked.
     passed: usize,
-    /// True if a timer was locked. The next batch is then unordered, because each locked timer
+    /// True if a timer was locked or escalated. The next batch is then unordered, because each one
     /// would stop the rest of it.
     met_lock: bool,
 }
@@ -59,7 +61,7 @@ struct BatchEnd {
 /// A timer in a batch.
 struct Run {
     queued: QueuedTimer,
-    call: Call,
+    timer: Timer,
     entry: Entry,
     estimate: Option<Estimate>,
     payers: Payers,
@@ -209,7 +211,7 @@ async fn drain(
 
 /// Proposes as many of an owner's due timers as budgets and the scheduler allow.
 async fn fire(
-    runner: &FunctionRunner,
+    runner: &Arc<FunctionRunner>,
     replica: &Replica,
     queue: &mut TimerQueue,
     last: BatchEnd,
@@ -228,14 +230,14 @@ async fn fire(
     let stamp = replica.now();
     let arrived = Instant::now();
     let mut previous = None;
-    for ((mut timer, mut run), queued) in due.ok()? {
+    for ((timer, mut run), queued) in due.ok()? {
         let mut payers = Payers::default();
         let mut owner = Owner::ADMIN;
         let mut estimate = None;
         run.after = previous.replace((run.key.clone(), run.revision)).filter(|_| !last.met_lock);
         run.scope = None;
         if let Some(author) = author_of(runner, &timer) {
-            let call = &mut timer.call;
+            let call = &mut timer.call.clone();
             let principal = author.as_ref().and_then(|author| author.principal.get());
             call.scope = access::scope_of(&runner.access, principal, call);
             owner = author.as_ref().map_or(Owner::ADMIN, |author| author.owner);
@@ -254,7 +256,7 @@ async fn fire(
             permit.revise(calls);
             permits.push(permit);
             payers.charge(1);
-            run.scope = Some(timer.call.scope.clone());
+            run.scope = Some(call.scope.clone());
         }
         let tenant = (!owner.is_admin()).then(|| owner.into());
         let seed = runner.seeds.of_timer(&run);
@@ -263,7 +265,7 @@ async fn fire(
         let layout = replica.reader.router().layout();
         let entry = Entry { stamp, seed, tenant, quantum, ..replica.entry(layout, command) };
         entries.push(&entry);
-        runs.push(Run { queued, call: timer.call, entry, estimate, payers });
+        runs.push(Run { queued, timer, entry, estimate, payers });
         if entries.bytes() > TIMER_BATCH_BYTES {
             break;
         }
@@ -273,7 +275,7 @@ async fn fire(
         return Some(next);
     }
     let outcomes = replica.propose_batched(&entries, Some(Box::new(permits))).await.ok()?;
-    let units = |outcome: &Bytes| decode(outcome).map_or(0, |it| cost::of_outcome(&it));
+    let mut passed = vec![];
     // A batch ends at a timer that held up the rest. At most one timer is repeated, because the
     // author's access and budget are checked only for the first attempt.
     let mut is_stopped = false;
@@ -285,34 +287,76 @@ async fn fire(
             run.payers.charge(units(&outcome));
             continue;
         }
-        is_stopped = is_preempted(&outcome) || (!last.met_lock && locked_by(&outcome).is_some());
+        is_stopped = is_preempted(&outcome) || (!last.met_lock && is_blocked(&outcome));
         while is_preempted(&outcome) {
             let Some(again) = repeat(runner, replica, &mut run).await else { continue 'runs };
             outcome = again;
         }
-        run.payers.charge(units(&outcome));
-        runner.scheduler.record_latency(
-            replica,
-            run.entry.owner(),
-            &run.call,
-            1,
-            arrived.elapsed(),
-        );
         queue.skip(&run.queued);
         next.passed += 1;
-        next.met_lock |= locked_by(&outcome).is_some();
+        next.met_lock |= is_blocked(&outcome);
+        passed.push(complete(runner, replica, run, outcome, arrived));
     }
+    join_all(passed).await;
     Some(next)
+}
+
+/// True if a run met a lock or needs another shard.
+fn is_blocked(outcome: &[u8]) -> bool {
+    matches!(Outcome::refusal_of(outcome), Some(Refusal::Locked { .. } | Refusal::WrongPath { .. }))
+}
+
+fn units(outcome: &Bytes) -> u64 {
+    decode(outcome).map_or(0, |it| cost::of_outcome(&it))
+}
+
+/// Retries a run that is blocked, and charges it. If that fails, the timer remains due.
+async fn complete(
+    runner: &Arc<FunctionRunner>,
+    replica: &Replica,
+    run: Run,
+    mut outcome: Bytes,
+    arrived: Instant,
+) -> Option<()> {
+    let mut waiter = Waiter::for_write(&runner.node, replica, run.entry.stamp, RESERVE_WAIT);
+    let mut lock_waits = 0;
+    while let Some(by) = locked_by(&outcome) {
+        // The locks of a failed coordinator must not delay the owner's other timers repeatedly.
+        (u128::from(replica.now().since(by.started)) < RESERVE_WAIT.as_millis()).then_some(())?;
+        waiter.wait(by).await.ok()?;
+        lock_waits += 1;
+        outcome = Box::pin(propose(runner, replica, &run)).await?;
+    }
+    drop(waiter);
+    run.payers.charge(units(&outcome));
+    if is_blocked(&outcome) {
+        let fired = Box::pin(fire_cross_shard(runner, replica, &run.entry, &run.timer)).await?;
+        run.payers.charge(units(&fired));
+    } else {
+        let Run { entry, timer, .. } = &run;
+        runner.scheduler.record_latency(
+            replica,
+            entry.owner(),
+            &timer.call,
+            1,
+            arrived.elapsed(),
+            lock_waits,
+        );
+    }
+    Some(())
 }
 
 /// Proposes a preempted run again, with a larger quantum. Returns its outcome.
 async fn repeat(runner: &FunctionRunner, replica: &Replica, run: &mut Run) -> Option<Bytes> {
     run.payers.charge(cost::of_fuel(Some(run.entry.quantum?)));
-    let estimate = *run.estimate.insert(run.estimate?.raised());
+    run.entry.quantum = run.estimate.insert(run.estimate?.raised()).quantum();
+    propose(runner, replica, run).await
+}
+
+async fn propose(runner: &FunctionRunner, replica: &Replica, run: &Run) -> Option<Bytes> {
     let executor = Executor::Log(replica.id);
-    let permit = runner.scheduler.admit(run.entry.owner(), executor, &[estimate]).await.ok()?;
-    run.entry.stamp = replica.now();
-    run.entry.quantum = estimate.quantum();
+    let permit =
+        runner.scheduler.admit(run.entry.owner(), executor, &[run.estimate?]).await.ok()?;
     let mut entries = EntryBatch::default();
     entries.push(&run.entry);
     replica.propose_batched(&entries, Some(Box::new(permit))).await.ok()?.pop()
@@ -351,11 +395,7 @@ pub async fn timers(node: &LocalNode, request: request::Timers) -> Result<TimerP
     let replica = synced_leader(node, request.shard).await?;
     // A cross-shard call is acknowledged before its participants have applied it.
     let range = TimerId::range(request.filter.component.as_ref());
-    let locks = replica.reader.inspect(move |_, it, _| Ok(it.locks.writers_in(&range)));
-    let until = Instant::now() + LOCKED_WAIT;
-    for by in locks.await.map_err(failed)? {
-        wait_for(node, &replica, by, until).await?;
-    }
+    wait_for_writers(node, &replica, &range).await?;
     let page = replica.reader.read(|view, header| {
         let mut page = TimerPage::read(view, &request.filter, request.after.as_ref())?;
         for timer in &mut page.timers {

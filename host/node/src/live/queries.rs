@@ -119,7 +119,7 @@ impl LiveQueries {
         let Query { shard, call, cross_shard, .. } = &poll.query;
         let Call { key, component, function, args, scope, .. } = call;
         let routing = (shard, key, cross_shard);
-        let shared = hash(&(routing, component, function, args, &scope.keys, scope.single_tag));
+        let shared = hash(&(routing, component, function, args, &scope.keys, scope.cross_shard));
         let private = hash(&(shared, poll.from.as_bytes(), &scope.principal));
         let mut all = self.series();
         let is_private = is_private || all.contains_key(&private);

@@ -10,11 +10,12 @@ use aspen_net::SharedPool;
 use aspen_protocol::{
     ErrorReply, Incoming, NodeMetrics, Query, Request, Response, TypedRequest, request,
 };
-use bytes::Bytes;
 
 use crate::access::{AccessControl, Sender, audit, budgets};
-use crate::cross_shard::{Attempts, transact};
-use crate::functions::{FunctionRunner, call_cross_shard, query_batch, query_historical};
+use crate::cross_shard::Attempts;
+use crate::functions::{
+    FunctionRunner, call_cross_shard, query_batch, query_historical, transact_cross_shard,
+};
 use crate::live::LiveQueries;
 use crate::monitoring::{RequestRecorder, Waits};
 use crate::reads::WatchLag;
@@ -59,11 +60,20 @@ pub async fn dispatch(
     ) -> Vec<Result<Response, ErrorReply>> {
         replies.into_iter().map(|reply| reply.map(R::response)).collect()
     }
-    // The decoder has verified that a batch holds gets, queries, writes, or one other request.
+    // The decoder has verified that a batch holds requests of one kind.
     Ok(match requests[0] {
         Request::Write { shard, .. } => responses::<request::Write>(
             writes::write(&features.runner, sender, (shard, requests), may_wait, waits).await?,
         ),
+        Request::CrossShardCall { shard, .. } => {
+            let calls = requests.into_iter().filter_map(|it| match it {
+                Request::CrossShardCall { request, call, .. } => Some((request, call)),
+                _ => None,
+            });
+            let called =
+                call_cross_shard(&features.runner, sender, (shard, calls.collect()), may_wait);
+            responses::<request::Write>(Box::pin(called).await?)
+        }
         Request::Get { .. } => {
             let get =
                 |it: Request| if let Incoming::Get(it, _) = it.into() { Some(it) } else { None };
@@ -90,10 +100,10 @@ async fn dispatch_one(
     let from = sender.origin.id;
     Ok(match request {
         #[expect(clippy::unreachable, reason = "`dispatch` handles these")]
-        Write(..) | Get(..) => unreachable!(),
+        Write(..) | Get(..) | CrossShardCall(..) => unreachable!(),
         // `serve` has unwrapped the valid ones.
         Idempotent(..) => Err(ErrorReply::Invalid { reason: "invalid idempotent request".into() })?,
-        CrossShard(it, reply) => reply(Box::pin(run_transaction(features, sender, it)).await?),
+        CrossShard(it, reply) => reply(Box::pin(transact_cross_shard(runner, sender, it)).await?),
         Scan(it, reply) => reply(reads::scan(node, it).await?),
         OpenView(it, reply) => reply(Box::pin(reads::open_view(node, it, sender.viewer())).await?),
         OpenHistorical(it, reply) => {
@@ -110,7 +120,6 @@ async fn dispatch_one(
         CatalogLog(it, reply) => reply(reads::catalog_log(node, it.shard, it.after).await?),
         Lease(it, reply) => reply(Box::pin(reads::lease(node, it.shard, it.lease)).await?),
         Leases(it, reply) => reply(Box::pin(reads::leases(node, it.shard, it.after)).await?),
-        CrossShardCall(it, reply) => reply(Box::pin(run_call(features, sender, it)).await?),
         Query(it, reply) => reply(Box::pin(functions::query(runner, from, it)).await?),
         QueryHistorical(it, reply) => reply(Box::pin(query_historical(runner, sender, it)).await?),
         Subscribe(it, reply) => reply(Box::pin(features.live.poll(runner, from, it)).await?),
@@ -144,22 +153,4 @@ async fn dispatch_one(
         Disk(_, reply) => reply(monitoring::disk_use(node)),
         Metrics(_, reply) => reply(Box::new(features.metrics())),
     })
-}
-
-async fn run_transaction(
-    features: &Features,
-    sender: &Sender<'_>,
-    it: request::CrossShard,
-) -> Result<Bytes, ErrorReply> {
-    let requester = sender.requester(it.request);
-    transact(&features.node, &features.attempts, requester, it.shard, &it.transact).await
-}
-
-async fn run_call(
-    features: &Features,
-    sender: &Sender<'_>,
-    it: request::CrossShardCall,
-) -> Result<Bytes, ErrorReply> {
-    let requester = sender.requester(it.request);
-    call_cross_shard(&features.runner, &features.attempts, requester, it.shard, it.call).await
 }

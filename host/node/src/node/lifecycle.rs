@@ -28,7 +28,7 @@ use crate::config::directory::Identity;
 use crate::config::{NodeConfig, Timing, raft_config};
 use crate::cross_shard::Attempts;
 use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
-use crate::functions::{Executor, FunctionRunner, Scheduler, Seeds};
+use crate::functions::{Executor, FunctionRunner, Scheduler};
 use crate::limits::{BOOTSTRAP_WAIT, CONCURRENT_OPENS_MAX, FORWARDED_REQUESTS_MAX, HANDOVER_WAIT};
 use crate::monitoring::RequestRecorder;
 use crate::node::dispatch::Features;
@@ -107,12 +107,12 @@ impl ShardedRaftNode {
         let node = Arc::new(LocalNode::new(opener, leader_server(attempts.clone())));
         let access = Arc::new(AccessControl::new(node.clone()));
         let features = Arc::new(Features {
-            runner: Arc::new(FunctionRunner {
-                seeds: Seeds::random(),
-                node: node.clone(),
-                access: access.clone(),
+            runner: Arc::new(FunctionRunner::new(
+                node.clone(),
+                access.clone(),
                 scheduler,
-            }),
+                attempts.clone(),
+            )),
             node,
             access,
             attempts,
@@ -159,13 +159,6 @@ impl ShardedRaftNode {
         }
         node.tasks().spawn(placement::bootstrap_map(Arc::downgrade(node), placement));
         Ok(())
-    }
-
-    /// Restricts each call, query and timer that this node receives to a single key tag. A
-    /// function faults if it accesses a key whose tag differs from the call's, even on the same
-    /// shard.
-    pub fn check_tags(&self) {
-        self.features.access.checks_tags.store(true, Ordering::Relaxed);
     }
 
     /// Makes this node report another protocol version, for tests of the version gate.

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{LayoutId, ShardId};
 use aspen_net::PeerId;
-use aspen_protocol::{Consistency, ErrorReply, Incoming, Request, Response};
+use aspen_protocol::{Consistency, ErrorReply};
 use aspen_store::{LogId, Raft, TypeConfig};
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
@@ -17,9 +17,7 @@ use serde::Serialize;
 
 use crate::cross_shard::Attempts;
 use crate::node::dispatch::Features;
-use crate::peer::{
-    Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage, SnapshotStep, ViewStep,
-};
+use crate::peer::{Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage, ViewStep};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LeaderServer, LocalNode, confirmed_shards, digests, local_replica};
 use crate::{access, cross_shard, functions, live, placement, reads};
@@ -150,28 +148,17 @@ async fn serve_leader(
     if replica.leader() != Some(node.id()) {
         return LeaderReply::NotLeader(replica.leader_address().map(|(_, address)| address));
     }
-    let (is_read, keys) = match &request {
-        LeaderRequest::Read(read) => (true, Some(read)),
-        LeaderRequest::Snapshot(SnapshotStep::Read { request, .. }) => (true, Some(&**request)),
-        LeaderRequest::Snapshot(_) | LeaderRequest::ChangedKeys { .. } => (true, None),
-        other => (matches!(other, LeaderRequest::View(ViewStep::Pin(..))), None),
-    };
+    use LeaderRequest::{ChangedKeys, Fetch, Snapshot, View};
+    let is_read =
+        matches!(request, Fetch(_) | Snapshot(_) | ChangedKeys { .. } | View(ViewStep::Pin(..)));
     // Either node may be the one with the outdated layout, so the sender retries.
-    let is_misrouted = |read: Option<&Request>| {
-        let check = |router| read.map_or(Ok(()), |read| reads::check_shard(&router, read));
-        is_read
-            && shard != ShardId::SYSTEM
-            && reads::check_layout(node, shard, layout).and_then(check).is_err()
-    };
-    if is_misrouted(keys) {
+    let is_misrouted =
+        || is_read && shard != ShardId::SYSTEM && reads::check_layout(node, shard, layout).is_err();
+    if is_misrouted() {
         return LeaderReply::Unavailable;
     }
     let reply = dispatch_leader(node, &attempts, &replica, layout, request).await;
-    if is_misrouted(None) {
-        LeaderReply::Unavailable
-    } else {
-        reply.unwrap_or_else(LeaderReply::from)
-    }
+    if is_misrouted() { LeaderReply::Unavailable } else { reply.unwrap_or_else(LeaderReply::from) }
 }
 
 async fn dispatch_leader(
@@ -183,8 +170,7 @@ async fn dispatch_leader(
 ) -> Result<LeaderReply, ReplicaError> {
     Ok(match request {
         LeaderRequest::Propose(command) => {
-            let entry = encode(&replica.entry(layout, command));
-            let outcome = replica.propose(entry).await?;
+            let outcome = cross_shard::propose(node, replica, layout, command).await?;
             LeaderReply::Outcome(outcome, replica.reader.entry_time())
         }
         LeaderRequest::Settle(txn) => {
@@ -209,19 +195,13 @@ async fn dispatch_leader(
         LeaderRequest::ChangedKeys { after, wait } => {
             LeaderReply::ChangedKeys(Box::pin(live::changed_keys(replica, after, wait)).await?)
         }
-        LeaderRequest::Read(request) => {
-            let result = match request.into() {
-                Incoming::Get(it, reply) => reads::get(node, it).await.map(reply),
-                Incoming::Scan(it, reply) => reads::scan(node, it).await.map(reply),
-                _ => return Ok(LeaderReply::Unavailable),
-            };
-            let response = match result {
-                Ok(response) => response,
-                // The read exceeds a limit, so a retry would fail too.
-                Err(error @ ErrorReply::Invalid { .. }) => Response::Error(error),
-                Err(_) => return Ok(LeaderReply::Unavailable),
-            };
-            LeaderReply::Read(response, replica.reader.entry_time())
+        LeaderRequest::Fetch(fetch) => LeaderReply::Fetched(
+            replica.reader.read_cached(|view, header| fetch.read(view, header))?,
+        ),
+        LeaderRequest::Reserve(reserve) => {
+            let (fetched, has_waited) =
+                Box::pin(cross_shard::reserve(node, replica, layout, reserve)).await?;
+            LeaderReply::Reserved(fetched, has_waited)
         }
     })
 }

@@ -2,11 +2,12 @@
 //!
 //! Out of scope: leader discovery (`replication/routing.rs`) and the handlers (`node/peers.rs`).
 
+use aspen_core::cross_shard::{Fetch, Fetched};
 use aspen_core::entry::Command;
 use aspen_core::ids::{NodeId, Owner, Revision, Timestamp, TxnId, ViewId};
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::two_phase::Decision;
-use aspen_protocol::{ErrorReply, Request, Response};
+use aspen_core::two_phase::{Decision, Reserve};
+use aspen_protocol::ErrorReply;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +19,10 @@ pub enum LeaderRequest {
     /// Requests the decision for an attempt that the shard coordinates. The leader aborts the
     /// attempt if it is undecided and abandoned.
     Settle(TxnId),
-    /// Performs a linearizable read for a cross-shard call. Never returns a locked key.
-    Read(Request),
+    /// Reads the applied state for a cross-shard call, regardless of locks.
+    Fetch(Fetch),
+    /// Reserves keys, waits for them, and reads them.
+    Reserve(Reserve),
     /// Requests the shard's membership, confirmed by a quorum.
     Members,
     /// Performs one step of opening a multi-shard view.
@@ -37,8 +40,10 @@ pub enum LeaderReply {
     Outcome(Bytes, Timestamp),
     /// The decision, or `None` if the attempt is still in flight and the caller should retry.
     Settled(Option<Decision>),
-    /// The read result and the shard's entry time at that point.
-    Read(Response, Timestamp),
+    /// The records.
+    Fetched(Fetched),
+    /// The records, and whether the reservation had to wait.
+    Reserved(Fetched, bool),
     /// The members.
     Members(Vec<NodeId>),
     /// The result of the step, and the address of the node that ran it.
@@ -67,7 +72,7 @@ pub enum SnapshotStep {
     /// Return the entry time and the revision.
     Begin,
     /// Serve a get or a scan as of `time`. A historical read first advances the shard past `time`.
-    Read { time: Timestamp, is_historical: bool, request: Box<Request> },
+    Read { time: Timestamp, is_historical: bool, fetch: Fetch },
     /// Check that no revision after `after` has a timestamp up to `time`.
     Validate { time: Timestamp, after: Revision },
 }
@@ -78,7 +83,7 @@ pub enum SnapshotReply {
     Started(Timestamp, Revision),
     /// `validate_after` is set if the shard could still commit at the snapshot's time.
     Read {
-        response: Response,
+        fetched: Fetched,
         validate_after: Option<Revision>,
     },
     Validated(bool),

@@ -21,11 +21,6 @@ use crate::replication::{LocalNode, local_replica};
 
 type GetResult = Result<Validated<(Revision, Vec<Option<Record>>)>, ErrorReply>;
 
-/// Reads keys at one revision.
-pub async fn get(node: &LocalNode, get: Get) -> GetResult {
-    get_batch(node, vec![get], true).await?.swap_remove(0)
-}
-
 /// Serves gets that have the same shard and consistency level, using one read index and one view. A
 /// get that is blocked by a lock is deferred, unless `may_wait` is true.
 pub async fn get_batch(

@@ -20,12 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::cross_shard::{Fetch, Fetched};
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::view::At;
-use aspen_protocol::{ErrorReply, Incoming, Request, Response};
-use aspen_store::Runtime;
+use aspen_protocol::ErrorReply;
+use aspen_store::{PinnedView, Runtime};
 use futures::future::try_join_all;
 use openraft::async_runtime::AsyncRuntime;
 
@@ -34,7 +35,6 @@ use crate::limits::PREPARE_WAIT;
 use crate::peer::{LeaderReply, LeaderRequest, SnapshotReply, SnapshotStep};
 use crate::reads::changes::compacted;
 use crate::reads::historical::{historical, undo};
-use crate::reads::keys::{page, records};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, send_to_leader};
 
@@ -75,19 +75,16 @@ impl Snapshot {
         &self,
         node: &LocalNode,
         shard: ShardId,
-        request: Request,
-    ) -> Result<Response, ErrorReply> {
-        let request = Box::new(request);
-        let step =
-            SnapshotStep::Read { time: self.time, is_historical: self.is_historical, request };
-        let SnapshotReply::Read { response, validate_after } = send(node, shard, step).await?
-        else {
+        fetch: Fetch,
+    ) -> Result<Fetched, ErrorReply> {
+        let step = SnapshotStep::Read { time: self.time, is_historical: self.is_historical, fetch };
+        let SnapshotReply::Read { fetched, validate_after } = send(node, shard, step).await? else {
             return Err(no_response(shard));
         };
         if let Some(revision) = validate_after {
             self.unvalidated().entry(shard).or_insert(revision);
         }
-        Ok(response)
+        Ok(fetched)
     }
 
     /// Returns true if the reads since the last call are consistent. Otherwise, repeat them.
@@ -116,8 +113,8 @@ pub async fn run_snapshot_step(
             let header = replica.reader.status().header;
             Ok(SnapshotReply::Started(header.clock, header.revision))
         }
-        SnapshotStep::Read { time, is_historical, request } => {
-            read(node, replica, time, is_historical, *request).await
+        SnapshotStep::Read { time, is_historical, fetch } => {
+            read(node, replica, time, is_historical, fetch).await
         }
         SnapshotStep::Validate { time, after } => {
             wait_for_writers(node, replica, &KeyRange::all()).await?;
@@ -141,40 +138,35 @@ async fn read(
     replica: &Replica,
     time: Timestamp,
     is_historical: bool,
-    request: Request,
+    fetch: Fetch,
 ) -> Result<SnapshotReply, ErrorReply> {
-    let open = async |range: KeyRange, keys: Option<BTreeSet<Key>>| {
-        if is_historical {
-            return Ok((historical(node, replica, range, At::Time(time)).await?, None));
-        }
-        // Another shard has reached this time, so it needs no bound.
-        replica.follow(time.after(1), Duration::MAX);
-        let before = replica.reader.status().header;
-        if before.prepared > 0 && !is_injected(Bug::SnapshotIgnoresLocks) {
-            wait_for_writers(node, replica, &range).await?;
-        }
+    let (range, keys) = match &fetch {
+        Fetch::Keys(keys) => (span(keys), Some(BTreeSet::from_iter(keys.iter().cloned()))),
+        Fetch::Page { range, .. } => (range.clone(), None),
+    };
+    let read =
+        |view: PinnedView| view.read(|view, header| fetch.read(view, header)).map_err(failed);
+    if is_historical {
+        let fetched = read(historical(node, replica, range, At::Time(time)).await?)?;
+        return Ok(SnapshotReply::Read { fetched, validate_after: None });
+    }
+    // Another shard has reached this time, so it needs no bound.
+    replica.follow(time.after(1), Duration::MAX);
+    let before = replica.reader.status().header;
+    if before.prepared > 0 && !is_injected(Bug::SnapshotIgnoresLocks) {
+        wait_for_writers(node, replica, &range).await?;
+    }
+    let mut fetched =
+        replica.reader.read_cached(|view, header| fetch.read(view, header)).map_err(failed)?;
+    if fetched.at.1 > time {
         let is_wanted = move |key: &Key| match &keys {
             Some(keys) => keys.contains(key),
             None => range.contains(key.as_bytes()),
         };
-        let view = undo(replica, is_wanted, At::Time(time)).await?;
-        Ok::<_, ErrorReply>((view, (before.clock <= time).then_some(before.revision)))
-    };
-    let (response, validate_after) = match request.into() {
-        Incoming::Get(get, reply) => {
-            let (view, validate_after) =
-                open(span(&get.keys), Some(get.keys.iter().cloned().collect())).await?;
-            let found = view.read(|view, header| records(view, header, &get.keys, &mut 0));
-            (reply(found.map_err(failed)??), validate_after)
-        }
-        Incoming::Scan(scan, reply) => {
-            let (view, validate_after) = open(scan.range.clone(), None).await?;
-            let found = view.read(|view, header| page(view, header, &scan));
-            (reply(Ok(found.map_err(failed)?)), validate_after)
-        }
-        _ => return Err(ErrorReply::Malformed { reason: "expected a get or a scan".into() }),
-    };
-    Ok(SnapshotReply::Read { response, validate_after })
+        fetched = read(undo(replica, is_wanted, At::Time(time)).await?)?;
+    }
+    let validate_after = (before.clock <= time).then_some(before.revision);
+    Ok(SnapshotReply::Read { fetched, validate_after })
 }
 
 /// Returns the range from the lowest of the keys to the highest.

@@ -15,10 +15,8 @@ use aspen_core::transaction::{Expectation, Read};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
 use aspen_protocol::{ErrorReply, Validated};
-use tokio::time::Instant;
 
-use crate::cross_shard::wait_for;
-use crate::limits::LOCKED_WAIT;
+use crate::cross_shard::Waiter;
 use crate::replica::{Replica, failed};
 use crate::replication::LocalNode;
 
@@ -43,7 +41,7 @@ pub async fn read_validated<T: Send + 'static>(
 type Unlocked<T> = Result<T, TxnId>;
 
 /// Runs `read` until no lock blocks it. `read` receives the actual memory-resident state if
-/// `needs_resident` is true or the shard has locks, and an empty state otherwise.
+/// `needs_resident` is true, and only the locks otherwise.
 pub async fn read_unlocked<T: Send + 'static>(
     node: &LocalNode,
     replica: &Replica,
@@ -62,15 +60,21 @@ pub async fn read_unlocked<T: Send + 'static>(
             return Ok(response);
         }
     }
-    // Only the apply worker has the tombstones and locks.
-    let until = Instant::now() + LOCKED_WAIT;
+    let mut waiter = Waiter::for_read(node, replica);
     let read = Arc::new(read);
     loop {
         let read = read.clone();
-        let response = replica.reader.inspect(move |view, all, header| read(view, all, header));
-        match response.await.map_err(failed)? {
+        let response = if needs_resident {
+            // Only the apply worker has the tombstones.
+            replica.reader.inspect(move |view, all, header| read(view, all, header)).await
+        } else {
+            replica.reader.read_with_locks(|view, locks, header| {
+                read(view, &Resident { locks: locks.snapshot(), ..Resident::default() }, header)
+            })
+        };
+        match response.map_err(failed)? {
             Ok(response) => return Ok(response),
-            Err(by) => Box::pin(wait_for(node, replica, by, until)).await?,
+            Err(by) => waiter.wait(by).await?,
         }
     }
 }

@@ -58,8 +58,8 @@ pub async fn run_view_step(
         }
         ViewStep::Unlock(txn) => {
             let wait = node.timing().allow(LOCKED_WAIT / 4, OPERATION_ROUND_TRIPS);
-            unlocked(node, replica, txn, Instant::now() + wait).await;
-            Ok(ViewReply::Done)
+            let is_free = unlocked(node, replica, txn, Instant::now() + wait).await;
+            Ok(if is_free { ViewReply::Done } else { ViewReply::Locked(txn) })
         }
     }
 }

@@ -42,10 +42,8 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
-use crate::cross_shard::wait_for;
-use crate::limits::{
-    CROSS_SHARD_WAIT, LOCKED_WAIT, REQUEST_ROUND_TRIPS, VIEW_STEP_PAUSES, VIEW_STEP_WAIT,
-};
+use crate::cross_shard::Waiter;
+use crate::limits::{CROSS_SHARD_WAIT, REQUEST_ROUND_TRIPS, VIEW_STEP_PAUSES, VIEW_STEP_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest, ViewReply, ViewStep, Viewer};
 use crate::reads::view_steps::pin;
 use crate::replica::Replica;
@@ -89,10 +87,10 @@ async fn open_single_shard(
     viewer: Viewer,
 ) -> Result<ViewInfo, ErrorReply> {
     let view = new_id();
-    let until = Instant::now() + LOCKED_WAIT;
+    let mut waiter = Waiter::for_read(node, replica);
     loop {
         match pin(replica, view, range.clone(), viewer, false).await? {
-            ViewReply::Locked(by) => wait_for(node, replica, by, until).await?,
+            ViewReply::Locked(by) => waiter.wait(by).await?,
             ViewReply::Full => return Err(too_many_views()),
             ViewReply::Done | ViewReply::Lost => {
                 return Ok(ViewInfo { view, parts: vec![(replica.id, node.address())] });

@@ -14,6 +14,7 @@ use crate::peer::ShardNetwork;
 use crate::replica::batches::Batches;
 use crate::replica::clock::ShardClock;
 use crate::replica::error::ReplicaError;
+use crate::replica::lock_waiters::LockWaiters;
 use crate::replica::open_views::OpenViews;
 use crate::replica::rate::Rate;
 use crate::replica::read_rounds::ReadRounds;
@@ -55,6 +56,7 @@ pub struct Replica {
     pub views: OpenViews,
     /// The clients waiting for changes.
     pub watchers: Watchers,
+    pub lock_waiters: LockWaiters,
 }
 
 impl Replica {
@@ -91,6 +93,7 @@ impl Replica {
             rate,
             views,
             watchers,
+            lock_waiters: LockWaiters::default(),
         }
     }
 

@@ -15,7 +15,7 @@ use std::pin::pin;
 
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::Revision;
-use aspen_core::key::{Key, KeyRange};
+use aspen_core::key::{RangeSet, Key, KeyRange};
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_store::StateReader;
 use futures::future::{Either, select};
@@ -23,7 +23,6 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::{CHANGES_PAUSE, CHANGES_PAUSE_EACH, CHANGES_READ_BYTES};
-use crate::replica::range_union::RangeUnion;
 
 /// All watchers of one shard.
 #[derive(Default)]
@@ -39,7 +38,7 @@ struct Waiting {
     through: Revision,
     ranges: BTreeMap<u64, (KeyRange, oneshot::Sender<Revision>)>,
     /// The union of all `ranges`. It may also include ranges that have since been removed.
-    watched: RangeUnion,
+    watched: RangeSet,
     /// The next watcher's id.
     next: u64,
     /// The earliest time for the next change log read. Changes that arrive before then are read in
@@ -99,7 +98,7 @@ impl Watchers {
         let number = waiting.next;
         waiting.next += 1;
         waiting.ranges.insert(number, (range.clone(), wake));
-        waiting.watched.add(range);
+        waiting.watched.insert(range);
         if waiting.watched.parts() > 2 * waiting.ranges.len() {
             waiting.rebuild_union();
         }
@@ -175,8 +174,8 @@ impl Waiting {
 
     /// Removes ranges that are no longer watched from the union.
     fn rebuild_union(&mut self) {
-        self.watched = RangeUnion::default();
-        self.ranges.values().for_each(|(range, _)| self.watched.add(range));
+        self.watched = RangeSet::default();
+        self.ranges.values().for_each(|(range, _)| self.watched.insert(range));
     }
 }
 

@@ -43,7 +43,7 @@ async fn send_until(
     let layout = if shard == ShardId::SYSTEM { LayoutId::FIRST } else { node.router().layout() };
     // The leader answers a large proposal once it commits or loses its quorum, and the connection
     // fails if the leader does. Giving up sooner would only queue another copy on a slow link.
-    let is_bulk = matches!(request, LeaderRequest::Propose(_))
+    let is_bulk = matches!(request, LeaderRequest::Propose(_) | LeaderRequest::Reserve(_))
         && encoded_len(&request) >= BULK_BYTES_MIN
         && !is_injected(Bug::FixedPrepareDeadline);
     for attempt in 0.. {

@@ -10,9 +10,9 @@ use std::time::Duration;
 use aspen_core::apply::AppliedEntry;
 use aspen_core::entry::{Command, Entry};
 use aspen_core::function::CallReport;
-use aspen_core::ids::{LogIndex, Timestamp};
+use aspen_core::ids::LogIndex;
 use aspen_core::state::State;
-use aspen_core::two_phase::{CommitReply, Decide};
+use aspen_core::two_phase::{CommitReply, Decide, Decision, Requester};
 use aspen_core::view::HostError;
 use bytes::BytesMut;
 use openraft::storage::EntryResponder;
@@ -51,6 +51,7 @@ impl ApplyWorker {
         entries: &mut impl Iterator<Item = EntryResponder<TypeConfig>>,
     ) -> Result<(), (Option<LogId>, HostError)> {
         self.state.begin();
+        let locks = self.shared.live.lock().locks.clone();
         let mut replies = vec![];
         let mut last = None;
         let mut count = 0;
@@ -68,6 +69,9 @@ impl ApplyWorker {
         }
         self.state.commit().map_err(|fault| (last, fault))?;
         self.shared.changed.notify_one();
+        if !self.state.resident().locks.is_as_in(&locks) {
+            self.shared.locks_changed.notify_waiters();
+        }
         replies.into_iter().for_each(|(responder, outcomes)| responder.send(outcomes));
         Ok(())
     }
@@ -114,7 +118,7 @@ impl ApplyWorker {
                 {
                     observer(shard, entry.owner(), None);
                 }
-                record_call(calls, took, (index, state.header().clock), entry, called);
+                record_call(calls, took, index, state, entry, called);
                 if is_awaited {
                     buffer.extend_from_slice(&outcome);
                     outcomes.push(buffer.split().freeze());
@@ -130,18 +134,26 @@ impl ApplyWorker {
 fn record_call(
     calls: &CallRecorder,
     took: Duration,
-    (index, time): (LogIndex, Timestamp),
+    index: LogIndex,
+    state: &BufferedState,
     entry: &Entry,
     mut called: Option<CallReport>,
 ) {
     let Entry { request, quantum, .. } = *entry;
+    let time = state.header().clock;
     let at = |caller| CallOrigin { index, time, caller, owner: entry.owner(), request, quantum };
     match (called.as_mut().and_then(|called| called.timer.take()), &entry.command) {
         (Some(timer), _) => calls.applied(took, at(timer.1), &timer.0, called),
         (None, Command::Call(call)) => calls.applied(took, at(entry.caller), call, called),
-        (None, Command::Decide(Decide { response: CommitReply::Function(ran), .. })) => {
-            let took = Duration::from_micros(ran.micros);
-            calls.record(took, at(entry.caller), (&ran.named, &ran.function), called);
+        (None, Command::Decide(Decide { txn, replies, .. }))
+            if matches!(state.resident().locks.decision(txn), Some(Decision::Commit { .. })) =>
+        {
+            for (Requester { caller, request, .. }, reply) in replies {
+                let CommitReply::Function(ran) = reply else { continue };
+                let took = Duration::from_micros(ran.micros);
+                let origin = CallOrigin { request: *request, ..at(*caller) };
+                calls.record(took, origin, (&ran.named, &ran.function), ran.called());
+            }
         }
         _ => {}
     }

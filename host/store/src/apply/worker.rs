@@ -143,6 +143,7 @@ impl ApplyWorker {
         self.state.cache = next.cache.clone();
         *live.lock() = next;
         self.shared.changed.notify_one();
+        self.shared.locks_changed.notify_waiters();
         self.shared.close_idle();
         // The old file is being discarded, so errors from closing it do not matter.
         drop(self.flusher.replace(state));

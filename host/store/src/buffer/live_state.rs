@@ -17,6 +17,7 @@ use std::sync::Arc;
 use aspen_core::digest::Digest;
 use aspen_core::ids::Timestamp;
 use aspen_core::state::{ChangeLogStatus, Header, Resident};
+use aspen_core::two_phase::Locks;
 
 use super::digests::DigestRing;
 use crate::memtable::{ChangeBatches, ChangeTail, Memtable, Memtables, RecordCache};
@@ -27,6 +28,8 @@ use crate::types::LogId;
 pub struct LiveState {
     pub file: StateFile,
     pub status: Status,
+    /// A snapshot of the locks.
+    pub locks: Arc<Locks>,
     /// Disk usage, as of the last flush or spill.
     pub bytes: StateBytes,
     /// The digests after the latest entries.
@@ -78,6 +81,7 @@ impl LiveState {
         Self {
             file,
             status,
+            locks: state.resident.locks.snapshot().into(),
             bytes,
             digests,
             changes,
@@ -116,6 +120,9 @@ impl LiveState {
         digests.for_each(|(index, digest)| self.digests.push(index, digest));
         self.status.header = progress.header;
         self.status.applied = progress.applied;
+        if !resident.locks.is_as_in(&self.locks) {
+            self.locks = resident.locks.snapshot().into();
+        }
         self.status.next_due = resident.next_due();
         self.status.change_log = resident.change_log.status();
         self.memtables.push(batch, self.immutable)

@@ -14,6 +14,7 @@ use aspen_core::function::{CallLog, CallRecord, FunctionStatistics, Histogram};
 use aspen_core::ids::{ComponentRef, LogIndex, RequestId, ShardId, Timestamp};
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Header, Resident, State, Verification};
+use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
 use bytes::Bytes;
 use openraft::async_runtime::AsyncRuntime;
@@ -45,8 +46,16 @@ impl StateReader {
         &self,
         read: impl FnOnce(&dyn View, Header) -> Result<R, HostError>,
     ) -> Result<R, HostError> {
+        self.read_with_locks(|view, _, header| read(view, header))
+    }
+
+    /// Like [`Self::read`], with the locks as of the same batch.
+    pub fn read_with_locks<R>(
+        &self,
+        read: impl FnOnce(&dyn View, &Locks, Header) -> Result<R, HostError>,
+    ) -> Result<R, HostError> {
         let transaction = self.shared.begin_read()?;
-        let result = read(&transaction.view(), transaction.header())?;
+        let result = read(&transaction.view(), &transaction.locks, transaction.header())?;
         self.shared.end_read(transaction)?;
         Ok(result)
     }
@@ -101,6 +110,16 @@ impl StateReader {
     /// Updates the metrics of functions with work that apply does not see.
     pub fn record_calls(&self, record: impl FnOnce(&mut CallLog)) {
         record(&mut self.shared.calls.notes.lock());
+    }
+
+    /// Returns the locks as of the latest batch.
+    pub fn locks(&self) -> Arc<Locks> {
+        self.shared.live.lock().locks.clone()
+    }
+
+    /// Returns a future that completes when the locks change after this call.
+    pub fn locks_changed(&self) -> impl Future<Output = ()> {
+        self.shared.locks_changed.notified()
     }
 
     /// Returns the replica's status.

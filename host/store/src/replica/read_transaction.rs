@@ -5,8 +5,11 @@
 //! begins. If no flush completed between those two steps, the memtables hold every write after the
 //! file's last entry. After a snapshot is installed, the next transaction uses the new file.
 
+use std::sync::Arc;
+
 use aspen_core::state::Header;
 use aspen_core::sync::Mutex;
+use aspen_core::two_phase::Locks;
 use aspen_core::view::HostError;
 use rusqlite::Connection;
 
@@ -23,6 +26,7 @@ pub struct ReadTransaction {
     memtables: Memtables,
     cache: RecordCache,
     header: Header,
+    pub locks: Arc<Locks>,
 }
 
 impl ReadTransaction {
@@ -50,7 +54,14 @@ impl ReadTransaction {
         let number = file.number;
         let memtables = live.memtables();
         let header = live.status.header;
-        Ok(Self { number, db, memtables, cache: live.cache.clone(), header })
+        Ok(Self {
+            number,
+            db,
+            memtables,
+            cache: live.cache.clone(),
+            header,
+            locks: live.locks.clone(),
+        })
     }
 
     /// Returns the state as of the transaction.

@@ -51,6 +51,8 @@ pub struct Shared {
     pub verifications: Verifications,
     /// Notified after each batch. At most one task waits on it.
     pub changed: Notify,
+    /// Notifies all waiters when the locks change.
+    pub locks_changed: Notify,
 }
 
 impl Shared {
@@ -81,6 +83,7 @@ impl Shared {
             snapshot_times: Mutex::default(),
             verifications,
             changed,
+            locks_changed: Notify::new(),
         }
     }
 

@@ -94,7 +94,12 @@ pub(super) async fn resolve(
         let coordinator = shards.iter().find(|it| it.shard == txn.coordinator);
         let decision = coordinator.and_then(|it| it.state.resident().locks.decision(&txn));
         let known = evidence.finish(txn, shard, prepare_id, decision);
-        if known.is_none() && !(extent(shard).is_complete && extent(txn.coordinator).is_complete) {
+        let held = shards[at].state.resident().locks.prepared(&txn);
+        let has_parts = held.is_some_and(|held| !held.parts().is_empty());
+        if has_parts
+            && known.is_none()
+            && !(extent(shard).is_complete && extent(txn.coordinator).is_complete)
+        {
             evidence.doubts.insert(InDoubtTransaction {
                 txn,
                 shard,
@@ -148,7 +153,7 @@ impl Evidence {
                 }
             }
             Command::Forget(txns) => self.forgotten.extend(txns.into_iter().filter(is_pending)),
-            Command::Finish(finish @ Finish { txn, branch: Some(_), time: Some(time), .. }) => {
+            Command::Finish(finish @ Finish { txn, time: Some(time), .. }) => {
                 let Extent { time: reached, is_complete, .. } = extent(txn.coordinator);
                 if !is_complete && reached < time && !pending.contains(&(txn, txn.coordinator)) {
                     let shard = txn.coordinator;

@@ -1,0 +1,173 @@
+//! [`ReadCache`]: the records that a coordinator has fetched from the shards.
+//!
+//! Guarantees repeatable reads: a key keeps the first record fetched for it, whether by a get or by
+//! a scan. A scan reads ahead by about as much as it has consumed. Out of scope: consistency
+//! between fetches, which a snapshot or a prepare establishes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{Revision, ShardId, Timestamp};
+use crate::key::{Key, KeyRange, RangeSet};
+use crate::limits::{CHANGE_OVERHEAD_BYTES, READ_CACHE_BYTES_MAX, SCAN_PAGE_BYTES};
+use crate::placement::ShardRouter;
+use crate::state::Header;
+use crate::view::{Components, HostError, Record, View};
+
+/// Reads from shards on behalf of a running function.
+pub trait Source: Components {
+    /// Performs the fetches concurrently, and returns their results in order.
+    fn fetch(&self, fetches: Vec<(ShardId, Fetch)>) -> Result<Vec<Fetched>, HostError>;
+}
+
+/// A read from one shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fetch {
+    /// The records of these keys, until they exceed [`SCAN_PAGE_BYTES`].
+    Keys(Vec<Key>),
+    /// The first records of a range, until they exceed `bytes`.
+    Page { range: KeyRange, reverse: bool, bytes: u32 },
+}
+
+/// The result of a [`Fetch`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetched {
+    /// The shard's revision and entry time.
+    pub at: (Revision, Timestamp),
+    pub records: Vec<(Key, Option<Record>)>,
+    /// True if the size limit was reached.
+    pub is_truncated: bool,
+}
+
+/// Fetched keys and ranges.
+#[derive(Debug)]
+pub struct ReadCache {
+    pub(super) router: ShardRouter,
+    /// Each record has an upper bound on its commit time.
+    pub(super) records: BTreeMap<Key, Option<(Record, Timestamp)>>,
+    /// The ranges in which a key that is not in `records` is absent.
+    complete: RangeSet,
+    /// The revision and entry time of the first fetch from each shard.
+    first: BTreeMap<ShardId, (Revision, Timestamp)>,
+    bytes: usize,
+}
+
+impl Fetch {
+    /// Reads from a shard's state.
+    pub fn read(&self, view: &dyn View, header: Header) -> Result<Fetched, HostError> {
+        let at = (header.revision, header.clock);
+        let mut fetched = Fetched { at, records: vec![], is_truncated: false };
+        let mut total = 0;
+        let mut add = |key: Key, record: Option<Record>, limit: usize| {
+            total += size(&key, record.as_ref());
+            fetched.records.push((key, record));
+            fetched.is_truncated = total > limit.min(SCAN_PAGE_BYTES);
+            !fetched.is_truncated
+        };
+        match self {
+            Fetch::Keys(keys) => {
+                for key in keys {
+                    if !add(key.clone(), view.get(key)?, usize::MAX) {
+                        break;
+                    }
+                }
+            }
+            Fetch::Page { range, reverse, bytes } => {
+                view.scan(range, *reverse, &mut |key, it| {
+                    let key = Key::new(key).expect("stored keys are within the limit");
+                    add(key, Some(it), *bytes as usize)
+                })?
+            }
+        }
+        Ok(fetched)
+    }
+}
+
+impl ReadCache {
+    /// Creates an empty cache.
+    pub fn new(router: ShardRouter) -> Self {
+        let (records, complete, first) = Default::default();
+        Self { router, records, complete, first, bytes: 0 }
+    }
+
+    /// Adds the records of the keys that are not cached yet.
+    pub fn insert(&mut self, shard: ShardId, fetched: Fetched) {
+        let first = *self.first.entry(shard).or_insert(fetched.at);
+        for (key, record) in fetched.records {
+            if !self.has(&key) {
+                self.bytes += size(&key, record.as_ref());
+                let is_old = record.as_ref().is_some_and(|it| it.mod_revision <= first.0);
+                let time = if is_old { first.1 } else { fetched.at.1 };
+                self.records.insert(key, record.map(|record| (record, time)));
+            }
+        }
+    }
+
+    /// Fetches the keys that are not cached, in one round trip. If there are several, the size
+    /// limit may omit some.
+    pub fn prefetch<'a>(
+        &mut self,
+        source: &dyn Source,
+        keys: impl IntoIterator<Item = &'a Key>,
+    ) -> Result<(), HostError> {
+        let mut missing: BTreeMap<ShardId, BTreeSet<Key>> = BTreeMap::new();
+        for key in keys.into_iter().filter(|key| !self.has(key)) {
+            missing.entry(self.router.shard(key.as_bytes())).or_default().insert(key.clone());
+        }
+        let fetches = missing.into_iter().map(|(at, keys)| (at, Fetch::Keys(Vec::from_iter(keys))));
+        for (shard, fetched) in self.fetch(source, fetches.collect())? {
+            self.insert(shard, fetched);
+        }
+        Ok(())
+    }
+
+    /// Returns a first part of a non-empty `range` that is completely cached. Fetches about `bytes`
+    /// if there is none.
+    pub(super) fn first_part(
+        &mut self,
+        source: &dyn Source,
+        range: &KeyRange,
+        reverse: bool,
+        bytes: usize,
+    ) -> Result<KeyRange, HostError> {
+        let mut part = match self.complete.first_part(range, reverse) {
+            Ok(cached) => return Ok(cached),
+            Err(missing) => missing,
+        };
+        let shards = self.router.range_shards(&part);
+        let bytes = bytes.min(SCAN_PAGE_BYTES / shards.len()) as u32;
+        let page = |shard| (shard, Fetch::Page { range: part.clone(), reverse, bytes });
+        for (shard, page) in self.fetch(source, shards.into_iter().map(page).collect())? {
+            if let Some((last, _)) = page.records.last().filter(|_| page.is_truncated) {
+                part = part.up_to(last, reverse);
+            }
+            self.insert(shard, page);
+        }
+        self.complete.insert(&part);
+        Ok(part)
+    }
+
+    fn has(&self, key: &Key) -> bool {
+        self.records.contains_key(key) || self.complete.contains(key.as_bytes())
+    }
+
+    fn fetch(
+        &self,
+        source: &dyn Source,
+        fetches: Vec<(ShardId, Fetch)>,
+    ) -> Result<Vec<(ShardId, Fetched)>, HostError> {
+        if fetches.is_empty() {
+            return Ok(vec![]);
+        }
+        if self.bytes > READ_CACHE_BYTES_MAX {
+            return Err(HostError::new("reading ahead", "the records do not fit in memory"));
+        }
+        let shards: Vec<_> = fetches.iter().map(|(shard, _)| *shard).collect();
+        Ok(shards.into_iter().zip(source.fetch(fetches)?).collect())
+    }
+}
+
+fn size(key: &Key, record: Option<&Record>) -> usize {
+    key.as_bytes().len() + record.map_or(0, |it| it.value.as_bytes().len()) + CHANGE_OVERHEAD_BYTES
+}

@@ -1,0 +1,76 @@
+//! [`ReadMeter`]: counts what a call reads.
+//!
+//! Guarantees that the counts depend only on the function and the data, so that a call exceeds its
+//! limits on every execution path or on none.
+
+use std::cell::Cell;
+
+use aspen_core::key::{Key, KeyRange};
+use aspen_core::limits::{CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX};
+use aspen_core::view::{Components, HostError, Record, View};
+
+/// The reads of one call.
+#[derive(Default)]
+pub(crate) struct ReadMeter {
+    reads: Cell<usize>,
+    key_bytes: Cell<usize>,
+    record_bytes: Cell<usize>,
+}
+
+/// A view that reports to a meter.
+pub(crate) struct MeteredView<'a> {
+    pub inner: &'a dyn View,
+    pub meter: &'a ReadMeter,
+}
+
+impl ReadMeter {
+    /// Counts a scan before it starts, because its bounds can be large.
+    pub(super) fn count_range(&self, range: &KeyRange) {
+        self.count(range.start.len() + range.limit().len(), 0);
+    }
+
+    /// True if the reads exceed the limits of a call that may cross shards.
+    pub(super) fn is_exceeded(&self) -> bool {
+        self.reads.get() > CALL_READS_MAX
+            || self.key_bytes.get() > CALL_READ_KEYS_BYTES_MAX
+            || self.record_bytes.get() > CALL_READ_BYTES_MAX
+    }
+
+    fn count(&self, key_bytes: usize, record_bytes: usize) {
+        self.reads.update(|reads| reads + 1);
+        self.key_bytes.update(|bytes| bytes + key_bytes);
+        self.record_bytes.update(|bytes| bytes + record_bytes);
+    }
+}
+
+impl View for MeteredView<'_> {
+    fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
+        let record = self.inner.get(key)?;
+        let bytes = record.as_ref().map_or(0, |record| record.value.as_bytes().len());
+        self.meter.count(key.as_bytes().len(), bytes);
+        Ok(record)
+    }
+
+    fn prefetch(&self, keys: &[Key]) -> Result<(), HostError> {
+        self.inner.prefetch(keys)
+    }
+
+    fn scan(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], Record) -> bool,
+    ) -> Result<(), HostError> {
+        self.inner.scan(range, reverse, &mut |key, record| {
+            let bytes = key.len() + record.value.as_bytes().len();
+            let continues = visit(key, record);
+            // The key at which a scan stops becomes a bound of the range to validate.
+            self.meter.count(if continues { 0 } else { key.len() }, bytes);
+            continues
+        })
+    }
+
+    fn components(&self) -> &dyn Components {
+        self.inner.components()
+    }
+}

@@ -1,0 +1,76 @@
+//! A shard leader's side of an attempt: reservations, and the entries that a coordinator sends.
+//!
+//! Guarantees that no step waits longer than [`RESERVE_WAIT`] for other requests. A step that stops
+//! waiting is still safe, because its prepare is validated.
+
+use std::time::Duration;
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::codec::encode;
+use aspen_core::cross_shard::{Fetch, Fetched};
+use aspen_core::entry::{Command, EntryBatch};
+use aspen_core::ids::{LayoutId, Timestamp};
+use aspen_core::two_phase::{Prepare, Reserve};
+use bytes::Bytes;
+use tokio::time::{Instant, timeout};
+
+use crate::cross_shard::locks::unlocked;
+use crate::limits::{REQUEST_ROUND_TRIPS, RESERVE_WAIT, WAITER_RETRY_WAIT};
+use crate::replica::{Replica, ReplicaError};
+use crate::replication::LocalNode;
+
+/// Proposes a command for another node, and returns its encoded outcome.
+pub async fn propose(
+    node: &LocalNode,
+    replica: &Replica,
+    layout: LayoutId,
+    command: Command,
+) -> Result<Bytes, ReplicaError> {
+    if let Command::Prepare(Prepare { txn, priority: None, .. }) = &command {
+        yield_to_waiters(node, replica, txn.started).await;
+    }
+    replica.propose(encode(&replica.entry(layout, command))).await
+}
+
+/// Queues a reservation and waits until nothing is ahead of it. Returns the records of the keys
+/// that it reads, and whether it had to wait.
+pub async fn reserve(
+    node: &LocalNode,
+    replica: &Replica,
+    layout: LayoutId,
+    reserve: Reserve,
+) -> Result<(Fetched, bool), ReplicaError> {
+    let Reserve { txn, priority, locks, .. } = reserve.clone();
+    // Writes that are proposed after the reservation must be younger than it.
+    replica.follow(priority, Duration::MAX);
+    let mut entries = EntryBatch::default();
+    entries.push(&replica.entry(layout, Command::Reserve(reserve)));
+    replica.propose_batched(&entries, None).await?;
+    let until = Instant::now() + node.timing().allow(RESERVE_WAIT, REQUEST_ROUND_TRIPS / 2);
+    let mut has_waited = false;
+    while let Some((by, _)) = replica.reader.locks().blocks_attempt(txn, Some(priority), &locks) {
+        has_waited = true;
+        if !unlocked(node, replica, by, until).await || Instant::now() >= until {
+            break;
+        }
+    }
+    yield_to_waiters(node, replica, priority).await;
+    let fetch = Fetch::Keys(Vec::from_iter(locks.reads));
+    Ok((replica.reader.read_cached(|view, header| fetch.read(view, header))?, has_waited))
+}
+
+/// Lets the older single-shard requests that locks have blocked go first.
+async fn yield_to_waiters(node: &LocalNode, replica: &Replica, priority: Timestamp) {
+    let waiters = &replica.lock_waiters;
+    let wait = async {
+        while !is_injected(Bug::OvertakeWaiters) {
+            let retried = waiters.retried.notified();
+            if !waiters.is_ahead_of(priority, &replica.reader.locks()) {
+                return;
+            }
+            retried.await;
+        }
+    };
+    // A waiter that the scheduler throttles must not hold up other principals.
+    let _ = timeout(node.timing().allow(WAITER_RETRY_WAIT, REQUEST_ROUND_TRIPS), wait).await;
+}

@@ -1,0 +1,293 @@
+//! Commits the queued cross-shard transactions of a coordinator in groups.
+//!
+//! ```text
+//! take a group -> reserve its keys -> sequence the members -> prepare, decide -> next group
+//!                 if contended        a call runs again only if its reads have changed
+//! ```
+//!
+//! A call's first run predicts its keys, as in Chardonnay (Eldeeb et al., OSDI 2023). Guarantees
+//! that the oldest transaction commits: it leads its group, keeps its priority, and after repeated
+//! conflicts extends the reservation until that covers everything it uses. No function is suspended
+//! while its group waits for a lock. Out of scope: retries and outcomes (`cross_shard_call.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::codec::encode;
+use aspen_core::cross_shard::{Coordinator, CoordinatorReply, Group, GroupView, ReadCache};
+use aspen_core::entry::Outcome;
+use aspen_core::function::CallEnd;
+use aspen_core::ids::{Owner, ShardId, Timestamp, TxnId};
+use aspen_core::limits::TXN_BYTES_MAX;
+use aspen_core::refusal::Refusal;
+use aspen_core::two_phase::{LockSet, Reserve};
+use aspen_protocol::ErrorReply;
+use futures::future::join_all;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::timeout;
+
+use crate::cross_shard::drive;
+use crate::functions::group_queues::{Pending, QueueId, Verdict};
+use crate::functions::runner::FunctionRunner;
+use crate::functions::shard_reads::{ReadState, Revisions, ShardReads, with_shards};
+use crate::limits::{
+    CALL_TIME_RUNS_MAX, CONTENDED_GROUP_WAIT, GROUP_WAIT, GROUPS_IN_FLIGHT_MAX, LOG_WORK,
+    OPERATION_ROUND_TRIPS, PREPARE_WAIT, RESERVE_ROUNDS_MAX,
+};
+use crate::peer::{LeaderReply, LeaderRequest};
+use crate::replica::Replica;
+use crate::replication::{local_leader, send_to_leader};
+
+/// One attempt to commit a group.
+struct Attempt<'a> {
+    runner: &'a FunctionRunner,
+    replica: &'a Replica,
+    txn: TxnId,
+    owner: Owner,
+    priority: Timestamp,
+    reserved: BTreeMap<ShardId, LockSet>,
+    has_waited: bool,
+}
+
+/// Adds transactions to a group, one after another.
+struct Sequencer {
+    group: Group,
+    cache: ReadCache,
+    /// The time that functions are given.
+    time: Timestamp,
+    unresponsive: BTreeSet<ShardId>,
+    /// The time spent on running functions again.
+    micros: u128,
+    /// For each transaction, its verdict if it is not in the group.
+    excluded: Vec<Option<Verdict>>,
+}
+
+/// Makes one attempt to commit a transaction, and returns it with the verdict.
+pub async fn submit(
+    runner: &Arc<FunctionRunner>,
+    id: QueueId,
+    pending: Pending,
+) -> Result<(Pending, Verdict), ErrorReply> {
+    let (sender, verdict) = oneshot::channel();
+    if runner.groups.push(id, pending, sender) {
+        aspen_store::spawn(serve(runner.clone(), id));
+    }
+    verdict.await.map_err(|_| ErrorReply::OutcomeUnknown)
+}
+
+/// Starts each group when the previous one is decided, or is taking too long.
+async fn serve(runner: Arc<FunctionRunner>, id: QueueId) {
+    let in_flight = Arc::new(Semaphore::new(GROUPS_IN_FLIGHT_MAX));
+    loop {
+        let permit = in_flight.clone().acquire_owned().await;
+        // Let the rest of a batch and the previous group's retries arrive.
+        tokio::task::yield_now().await;
+        let Some((group, reserves)) = runner.groups.pop(id) else { return };
+        let (members, senders): (Vec<_>, Vec<_>) = group.into_iter().unzip();
+        let (running, ended) = oneshot::channel::<()>();
+        let own = runner.clone();
+        aspen_store::spawn(async move {
+            let verdicts = commit(&own, id, members, reserves && !is_injected(Bug::NeverReserve));
+            // A request may have been canceled.
+            verdicts.await.into_iter().zip(senders).for_each(|(it, sender)| drop(sender.send(it)));
+            drop((running, permit));
+        });
+        let contended = runner.node.timing().allow(CONTENDED_GROUP_WAIT, OPERATION_ROUND_TRIPS);
+        let _ = timeout(if reserves { contended } else { GROUP_WAIT }, ended).await;
+    }
+}
+
+/// Returns the transactions with their verdicts, or none after a local failure.
+async fn commit(
+    runner: &FunctionRunner,
+    (shard, owner): QueueId,
+    members: Vec<Pending>,
+    reserves: bool,
+) -> Vec<(Pending, Verdict)> {
+    let replica = &*match local_leader(&runner.node, shard) {
+        Ok(replica) => replica,
+        Err(error) => return members.into_iter().map(|it| (it, Err(error.clone()))).collect(),
+    };
+    let txn = TxnId { started: replica.now(), coordinator: shard, nonce: rand::random() };
+    let guard = runner.attempts.begin(txn).await;
+    // A retry queues behind the groups that are already running, unless it keeps conflicting.
+    let priority = members[0].priority.filter(|_| members[0].conflicts > 2).unwrap_or(txn.started);
+    let reserved = BTreeMap::new();
+    let mut attempt =
+        Attempt { runner, replica, txn, owner, priority, reserved, has_waited: false };
+    let Ok((members, sequencer)) = attempt.sequence(members, reserves).await else { return vec![] };
+    let mut coordinator = Coordinator::new(txn, owner, sequencer.group);
+    if reserves {
+        coordinator.reserved(priority, attempt.reserved.into_keys());
+    }
+    let mut replies = drive(runner.node.clone(), guard, coordinator).await.into_iter();
+    let mut was_contended = attempt.has_waited || sequencer.micros > 0;
+    let verdicts = members.into_iter().zip(sequencer.excluded).map(|(mut pending, excluded)| {
+        let verdict =
+            excluded.unwrap_or_else(|| Ok(replies.next().unwrap_or(CoordinatorReply::Unknown)));
+        if let Ok(CoordinatorReply::Locked(..) | CoordinatorReply::Stale) = verdict {
+            was_contended = true;
+            pending.conflicts += 1;
+            pending.priority = pending.priority.or(reserves.then_some(priority));
+        }
+        pending.contention.lock_waits += u64::from(attempt.has_waited);
+        (pending, verdict)
+    });
+    let verdicts = verdicts.collect();
+    runner.groups.record((shard, owner), was_contended);
+    verdicts
+}
+
+impl Attempt<'_> {
+    /// Reserves the keys of the transactions if `reserves` is true, and forms their group.
+    async fn sequence(
+        &mut self,
+        mut members: Vec<Pending>,
+        reserves: bool,
+    ) -> Result<(Vec<Pending>, Sequencer), ErrorReply> {
+        let FunctionRunner { node, group_threads, .. } = self.runner;
+        for pending in members.iter().filter(|_| reserves) {
+            self.extend(pending);
+        }
+        let mut rounds = 1..RESERVE_ROUNDS_MAX;
+        loop {
+            let (mut sequencer, revisions) = self.reserve().await;
+            let mut calls = members.iter().filter_map(|pending| pending.call.as_deref());
+            let is_large = calls.any(|it| node.functions().may_be_large(&it.0.resolved.component));
+            let slot = group_threads.slot(self.owner, is_large).await;
+            let work = move |reads: &ShardReads<'_>| {
+                sequencer.add_all(reads, &mut members);
+                (members, sequencer)
+            };
+            let state = ReadState::AtLeast(revisions);
+            (members, sequencer) =
+                with_shards(node, self.replica, (slot, None), state, work).await?;
+            let is_starving =
+                reserves && members[0].conflicts > 1 && sequencer.unresponsive.is_empty();
+            if !(is_starving && rounds.next().is_some() && self.extend(&members[0])) {
+                return Ok((members, sequencer));
+            }
+        }
+    }
+
+    /// Adds the locks of a transaction to the reservation. Returns true if that has grown and still
+    /// fits in log entries.
+    fn extend(&mut self, pending: &Pending) -> bool {
+        let mut has_grown = false;
+        for (shard, locks) in pending.member.split.locks() {
+            has_grown |= self.reserved.entry(shard).or_default().merge(locks);
+        }
+        has_grown
+            && pending.conflicts > 1
+            && self.reserved.values().all(|it| it.bytes() <= TXN_BYTES_MAX)
+    }
+
+    /// Waits for the reservations. Returns an empty group that has the reserved records, and the
+    /// revisions at which they were read.
+    async fn reserve(&mut self) -> (Sequencer, Revisions) {
+        let Self { runner, txn, owner, priority, .. } = *self;
+        let replies = join_all(self.reserved.iter().map(|(shard, locks)| {
+            let reserve = Reserve { txn, owner, priority, locks: locks.clone() };
+            send_to_leader(&runner.node, *shard, LeaderRequest::Reserve(reserve), PREPARE_WAIT)
+        }));
+        let replies = replies.await;
+        let mut cache = ReadCache::new(self.replica.reader.router());
+        let mut time = self.replica.now();
+        let mut revisions = Revisions::new();
+        let mut unresponsive = BTreeSet::new();
+        for (&shard, reply) in self.reserved.keys().zip(replies) {
+            if let Some(LeaderReply::Reserved(fetched, has_waited)) = reply {
+                self.has_waited |= has_waited;
+                time = time.max(fetched.at.1);
+                revisions.insert(shard, fetched.at.0);
+                cache.insert(shard, fetched);
+            } else {
+                unresponsive.insert(shard);
+            }
+        }
+        let group = Group::default();
+        (Sequencer { group, cache, time, unresponsive, micros: 0, excluded: vec![] }, revisions)
+    }
+}
+
+impl Sequencer {
+    fn add_all(&mut self, reads: &ShardReads<'_>, members: &mut [Pending]) {
+        let calls = members.iter().filter(|it| self.unresponsive_shard(it).is_none());
+        let runs: Vec<_> = calls.filter_map(|pending| Some(&pending.call.as_ref()?.1)).collect();
+        self.time = runs.iter().fold(self.time, |time, run| time.max(run.time));
+        // After a failure, each call that lacks a record gets the error.
+        let _ = self.cache.prefetch(reads, runs.iter().flat_map(|run| run.footprint.keys.keys()));
+        for pending in members {
+            let verdict = self.add(reads, pending).transpose();
+            self.excluded.push(verdict);
+        }
+    }
+
+    /// Adds a transaction to the group, or returns the reason why it cannot be a member.
+    fn add(
+        &mut self,
+        reads: &ShardReads<'_>,
+        pending: &mut Pending,
+    ) -> Result<Option<CoordinatorReply>, ErrorReply> {
+        if let Some(shard) = self.unresponsive_shard(pending) {
+            return Ok(Some(CoordinatorReply::Unresponsive(shard)));
+        }
+        Ok(self.refresh(reads, pending)?.or_else(|| {
+            self.group.push(pending.member.clone()).is_none().then_some(CoordinatorReply::Retry)
+        }))
+    }
+
+    /// Runs a call again unless its last run is valid at the end of the group.
+    fn refresh(
+        &mut self,
+        reads: &ShardReads<'_>,
+        pending: &mut Pending,
+    ) -> Result<Option<CoordinatorReply>, ErrorReply> {
+        let Some((call, run)) = pending.call.as_deref_mut() else { return Ok(None) };
+        let mut current = GroupView::new(reads, &mut self.cache, &self.group)
+            .reread(&run.footprint)
+            .map_err(|error| reads.explain(error))?;
+        if run.is_valid(&current) {
+            return Ok(None);
+        }
+        for (key, revision) in &run.footprint.keys {
+            if current.keys.get(key) != Some(revision) || self.group.has_written(key) {
+                pending.contention.count_key(key, 1);
+            }
+        }
+        let is_late = self.micros > 2 * LOG_WORK.as_micros();
+        for _ in 0..CALL_TIME_RUNS_MAX {
+            // The writes of earlier members have no revisions yet.
+            if is_late || (run.result.observed.revisions && !current.after.is_empty()) {
+                break;
+            }
+            self.time = self.time.max(current.newest);
+            *run =
+                reads.run(call, GroupView::new(reads, &mut self.cache, &self.group), self.time)?;
+            self.micros += u128::from(run.micros) + 1;
+            pending.contention.retries += 1;
+            pending.member = match (&run.result.end, call.member(run)) {
+                (&CallEnd::Refused(Refusal::WrongPath { fuel }), _) => {
+                    return Ok(Some(refused(Refusal::WrongPath { fuel })));
+                }
+                (_, Err(refusal)) => return Ok(Some(refused(refusal))),
+                (_, Ok(member)) => member,
+            };
+            if !run.is_early() && (!run.result.observed.revisions || run.footprint.after.is_empty())
+            {
+                return Ok(None);
+            }
+            current = run.footprint.clone();
+        }
+        Ok(Some(CoordinatorReply::Retry))
+    }
+
+    fn unresponsive_shard(&self, pending: &Pending) -> Option<ShardId> {
+        pending.member.split.shards().find(|shard| self.unresponsive.contains(shard))
+    }
+}
+
+fn refused(refusal: Refusal) -> CoordinatorReply {
+    CoordinatorReply::Outcome(encode(&Outcome::Refused(refusal)))
+}

@@ -1,0 +1,111 @@
+//! [`GroupQueues`]: the cross-shard transactions that wait for their coordinator's next group.
+//!
+//! Guarantees that a group starts with the oldest waiting transaction, that it is bounded in size
+//! and function time, and that it has a single owner, so tenants do not delay or abort each other.
+//! Out of scope: committing a group (`group_commit.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use aspen_core::cross_shard::{CoordinatorReply, CrossShardCall, Member, Run};
+use aspen_core::function::Contention;
+use aspen_core::ids::{Owner, ShardId, Timestamp};
+use aspen_core::limits::{GROUP_BYTES_MAX, GROUP_MEMBERS_MAX};
+use aspen_core::sync::Mutex;
+use aspen_protocol::ErrorReply;
+use tokio::sync::oneshot;
+
+use crate::limits::{CONTENDED_GROUPS, LOG_WORK};
+
+/// A coordinator's shard and a principal.
+pub type QueueId = (ShardId, Owner);
+
+/// The result of one attempt. An error means that the transaction did not commit.
+pub type Verdict = Result<CoordinatorReply, ErrorReply>;
+
+/// Returns a transaction to its request.
+pub type VerdictSender = oneshot::Sender<(Pending, Verdict)>;
+
+/// The queues of one node.
+#[derive(Default)]
+pub struct GroupQueues {
+    queues: Mutex<BTreeMap<QueueId, Queue>>,
+    arrivals: AtomicU64,
+    /// The shards that did not respond to their last request. Transactions that need one wait
+    /// outside the queues, so that they do not stall a group.
+    pub unresponsive: Mutex<BTreeSet<ShardId>>,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: BTreeMap<u64, (Pending, VerdictSender)>,
+    /// True while a task forms groups.
+    is_served: bool,
+    /// The number of further groups that reserve their keys even if no member has conflicted.
+    contended: u32,
+}
+
+/// A transaction or call that has not committed yet.
+pub struct Pending {
+    arrival: u64,
+    pub member: Member,
+    /// The call, and the run that `member` commits.
+    pub call: Option<Box<(CrossShardCall, Run)>>,
+    /// The number of attempts in which it met a lock or had a stale read.
+    pub conflicts: u32,
+    /// The priority of the first reservation under which it conflicted.
+    pub priority: Option<Timestamp>,
+    pub contention: Contention,
+}
+
+impl GroupQueues {
+    /// Gives a transaction the position that it keeps in all of its attempts.
+    pub fn arrive(&self, member: Member, call: Option<Box<(CrossShardCall, Run)>>) -> Pending {
+        let arrival = self.arrivals.fetch_add(1, Ordering::Relaxed);
+        let contention = Contention { escalations: 1, ..Contention::default() };
+        Pending { arrival, member, call, conflicts: 0, priority: None, contention }
+    }
+
+    /// Adds a transaction. Returns true if the caller must start a task to serve the queue.
+    pub fn push(&self, id: QueueId, pending: Pending, sender: VerdictSender) -> bool {
+        let mut queues = self.queues.lock();
+        let queue = queues.entry(id).or_default();
+        queue.waiting.insert(pending.arrival, (pending, sender));
+        !std::mem::replace(&mut queue.is_served, true)
+    }
+
+    /// Takes the next group, and returns whether it must reserve its keys. After `None`, the task
+    /// that serves the queue must end.
+    pub fn pop(&self, id: QueueId) -> Option<(Vec<(Pending, VerdictSender)>, bool)> {
+        let mut queues = self.queues.lock();
+        let queue = queues.get_mut(&id)?;
+        let mut group = vec![];
+        let mut bytes = 0;
+        let mut micros = 0;
+        while let Some(next) =
+            queue.waiting.first_entry().filter(|_| group.len() < GROUP_MEMBERS_MAX)
+        {
+            let (Pending { member, .. }, sender) = next.get();
+            if sender.is_closed() {
+                next.remove();
+                continue;
+            }
+            bytes += member.bytes();
+            micros += member.run.as_ref().map_or(0, |run| u128::from(run.micros));
+            if !group.is_empty() && (bytes > GROUP_BYTES_MAX || micros > LOG_WORK.as_micros()) {
+                break;
+            }
+            group.push(next.remove());
+        }
+        queue.is_served = !group.is_empty();
+        let reserves = queue.contended > 0 || group.iter().any(|(it, _)| it.conflicts > 0);
+        queue.is_served.then_some((group, reserves))
+    }
+
+    /// Records whether a group has met other transactions.
+    pub fn record(&self, id: QueueId, was_contended: bool) {
+        if let Some(Queue { contended, .. }) = self.queues.lock().get_mut(&id) {
+            *contended = if was_contended { CONTENDED_GROUPS } else { contended.saturating_sub(1) };
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Runs functions against all shards, for cross-shard calls, queries, dry runs and live queries.
+//!
+//! A function reads a local replica directly, and is suspended for any other read, so it runs once.
+//! The reads of a call may be stale, because its prepare validates them. Out of scope: the view
+//! (`aspen_core::cross_shard`) and snapshots (`reads/snapshot.rs`).
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aspen_core::apply::{Resolved, resolve};
+use aspen_core::cross_shard::{CrossShardCall, Fetch, Fetched, GroupView, Run, Source};
+use aspen_core::function::{Call, CallEndKind, CallReport, CallResult, Functions};
+use aspen_core::ids::{ComponentHash, Name, Revision, ShardId, Timestamp};
+use aspen_core::state::Header;
+use aspen_core::sync::Mutex;
+use aspen_core::view::{Alias, Components, HostError};
+use aspen_protocol::ErrorReply;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use tokio::time::timeout;
+
+use crate::functions::guest_threads::Slot;
+use crate::functions::scheduler::Permit;
+use crate::limits::{LOG_WORK, PREPARE_WAIT};
+use crate::peer::{LeaderReply, LeaderRequest};
+use crate::reads::{Snapshot, no_response};
+use crate::replica::{Replica, failed};
+use crate::replication::{LocalNode, local_replica, send_to_leader};
+
+/// The state that functions read.
+pub enum ReadState<'a> {
+    /// Any state, but at least this revision on each of these shards.
+    AtLeast(Revisions),
+    Snapshot(&'a Snapshot),
+}
+
+pub type Revisions = BTreeMap<ShardId, Revision>;
+
+/// A guest thread's access to the runtime and the shards.
+pub struct ShardReads<'a> {
+    functions: Arc<dyn Functions>,
+    /// Set if this thread may read local replicas itself.
+    local: Option<(Arc<LocalNode>, Revisions)>,
+    ask: &'a dyn Fn(Need) -> Option<Result<Found, ErrorReply>>,
+    /// The first failure. Later requests fail at once, instead of each waiting for a timeout.
+    error: RefCell<Option<ErrorReply>>,
+    suspended: Cell<Duration>,
+}
+
+enum Need {
+    Records(Vec<(ShardId, Fetch)>),
+    Component(ComponentHash),
+}
+
+#[derive(Default)]
+struct Found {
+    records: Vec<Fetched>,
+    component: Option<Bytes>,
+}
+
+/// Runs `work` on a guest thread. `home` is the coordinator's shard. The `permit` is released
+/// early if a read is slow.
+pub async fn with_shards<T: Send + 'static>(
+    node: &Arc<LocalNode>,
+    home: &Replica,
+    (slot, permit): (Slot<'_>, Option<Permit>),
+    state: ReadState<'_>,
+    work: impl FnOnce(&ShardReads<'_>) -> T + Send + 'static,
+) -> Result<T, ErrorReply> {
+    let functions = node.functions().clone();
+    let local = match &state {
+        ReadState::AtLeast(revisions) if !cfg!(madsim) => Some((node.clone(), revisions.clone())),
+        _ => None,
+    };
+    let permit = &Mutex::new(permit);
+    let state = &state;
+    let serve = |need| async move {
+        let mut found = pin!(serve(node, home, state, need));
+        if let Ok(found) = timeout(LOG_WORK, &mut found).await {
+            return found;
+        }
+        drop(permit.lock().take());
+        found.await
+    };
+    let work = move |ask: &dyn Fn(Need) -> Option<Result<Found, ErrorReply>>| {
+        let (error, suspended) = Default::default();
+        work(&ShardReads { functions, local, ask, error, suspended })
+    };
+    slot.run(work, serve).await
+}
+
+/// Resolves a call's alias on the local replica of its coordinator.
+pub fn resolve_local(
+    replica: &Replica,
+    call: &Call,
+) -> Result<Option<(Resolved, Header)>, ErrorReply> {
+    let found = replica.reader.read(|view, header| {
+        Ok(resolve(view, &call.component, &call.key)?.map(|resolved| (resolved, header)))
+    });
+    found.map_err(failed)
+}
+
+/// Returns what metrics need to know about a run, unless it was refused.
+pub fn report_of(call: &CrossShardCall, run: &Run) -> Option<CallReport> {
+    let ended = CallEndKind::of(&run.result.end)?;
+    let component = call.resolved.component;
+    Some(CallReport { component, ended, fuel: run.result.fuel, log: vec![], timer: None })
+}
+
+impl ShardReads<'_> {
+    /// Runs a call on a view.
+    pub fn run(
+        &self,
+        call: &CrossShardCall,
+        view: GroupView<'_>,
+        time: Timestamp,
+    ) -> Result<Run, ErrorReply> {
+        let (result, micros) = self.timed(|functions| call.run(functions, &view, time))?;
+        Ok(Run { result, footprint: view.into_footprint(), time, micros })
+    }
+
+    /// Returns the result of `run`, and how many microseconds it took while not suspended.
+    pub fn timed(
+        &self,
+        run: impl FnOnce(&dyn Functions) -> Result<CallResult, HostError>,
+    ) -> Result<(CallResult, u64), ErrorReply> {
+        let started = Instant::now();
+        self.suspended.take();
+        let result = run(&*self.functions).map_err(|error| self.explain(error))?;
+        let took = started.elapsed().saturating_sub(self.suspended.get());
+        // This thread's clock is not simulated.
+        let micros = if cfg!(madsim) { result.fuel.get() / 1000 } else { took.as_micros() as u64 };
+        Ok((result, micros))
+    }
+
+    /// Returns the cause of an error from a view.
+    pub fn explain(&self, error: HostError) -> ErrorReply {
+        self.error.borrow().clone().unwrap_or_else(|| failed(error))
+    }
+
+    fn suspend(&self, need: Need) -> Result<Found, HostError> {
+        let started = Instant::now();
+        let response = self.error.take().map(Err).or_else(|| (self.ask)(need));
+        self.suspended.update(|time| time + started.elapsed());
+        let found = response.and_then(|it| it.map_err(|it| self.error.replace(Some(it))).ok());
+        found.ok_or_else(|| HostError::new("reading another shard", "the request has failed"))
+    }
+}
+
+impl Source for ShardReads<'_> {
+    fn fetch(&self, fetches: Vec<(ShardId, Fetch)>) -> Result<Vec<Fetched>, HostError> {
+        let local = self.local.as_ref().and_then(|(node, revisions)| {
+            fetches
+                .iter()
+                .map(|(shard, fetch)| fetch_local(node, revisions, *shard, fetch))
+                .collect()
+        });
+        local.map_or_else(|| Ok(self.suspend(Need::Records(fetches))?.records), Ok)
+    }
+}
+
+/// The alias is resolved before a run, and the runtime asks for a component only to compile it.
+impl Components for ShardReads<'_> {
+    fn component(&self, hash: &ComponentHash) -> Result<Option<Bytes>, HostError> {
+        Ok(self.suspend(Need::Component(*hash))?.component)
+    }
+
+    fn alias(&self, _name: &Name) -> Result<Option<Arc<Alias>>, HostError> {
+        Ok(None)
+    }
+
+    fn aliases(&self) -> Result<Vec<(Name, Arc<Alias>)>, HostError> {
+        Ok(vec![])
+    }
+}
+
+async fn serve(
+    node: &LocalNode,
+    home: &Replica,
+    state: &ReadState<'_>,
+    need: Need,
+) -> Result<Found, ErrorReply> {
+    match need {
+        Need::Component(hash) => {
+            let component = home.reader.read(|view, _| view.components().component(&hash));
+            Ok(Found { component: component.map_err(failed)?, ..Found::default() })
+        }
+        Need::Records(fetches) => {
+            let all = fetches.into_iter().map(|(shard, it)| fetch(node, state, shard, it));
+            Ok(Found { records: try_join_all(all).await?, ..Found::default() })
+        }
+    }
+}
+
+async fn fetch(
+    node: &LocalNode,
+    state: &ReadState<'_>,
+    shard: ShardId,
+    fetch: Fetch,
+) -> Result<Fetched, ErrorReply> {
+    let revisions = match state {
+        ReadState::Snapshot(snapshot) => return snapshot.read(node, shard, fetch).await,
+        ReadState::AtLeast(revisions) => revisions,
+    };
+    if let Some(fetched) = fetch_local(node, revisions, shard, &fetch) {
+        return Ok(fetched);
+    }
+    match send_to_leader(node, shard, LeaderRequest::Fetch(fetch), PREPARE_WAIT).await {
+        Some(LeaderReply::Fetched(fetched)) => Ok(fetched),
+        _ => Err(no_response(shard)),
+    }
+}
+
+fn fetch_local(
+    node: &LocalNode,
+    revisions: &Revisions,
+    shard: ShardId,
+    fetch: &Fetch,
+) -> Option<Fetched> {
+    let replica = local_replica(node, shard).ok()?;
+    let fetched = replica.reader.read_cached(|view, header| fetch.read(view, header)).ok()?;
+    (Some(&fetched.at.0) >= revisions.get(&shard)).then_some(fetched)
+}
