@@ -334,6 +334,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
         Bug::EarlyBackfill | Bug::BlindBackfill | Bug::DeclaredIndexes => TABLES,
         Bug::UndrainedSwitch | Bug::UnpausedSwitch | Bug::UnvalidatedSwitch => TABLES,
+        Bug::UnreplicatedDelete => TABLES,
         Bug::EarlySnapshot | Bug::SnapshotIgnoresLocks => QUERIES,
         Bug::UnvalidatedSnapshot | Bug::OpenGate | Bug::TimelessConflict => "--scenario skew",
         Bug::RebindKey | Bug::UncheckedDecision => IDEMPOTENCY,

@@ -170,6 +170,8 @@ pub enum Bug {
     DeclaredIndexes,
     /// A job switches without copying the rows that changed just before writes were paused.
     UndrainedSwitch,
+    /// A delete from a replicated table reaches only the copy on the caller's shard.
+    UnreplicatedDelete,
     /// Functions keep writing while a job copies the last changed rows.
     UnpausedSwitch,
     /// A job switches although some rows violate the new schema.
@@ -215,7 +217,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 95] = [
+    pub const ALL: [Bug; 96] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -290,6 +292,7 @@ impl Bug {
         Bug::BlindBackfill,
         Bug::DeclaredIndexes,
         Bug::UndrainedSwitch,
+        Bug::UnreplicatedDelete,
         Bug::UnpausedSwitch,
         Bug::UnvalidatedSwitch,
         Bug::EarlySnapshot,

@@ -4,10 +4,12 @@
 //! [`Coordinator`] drives two-phase commit. All are pure state machines. Out of scope: sending
 //! messages and awaiting responses (`aspen-node`).
 
+mod copies;
 mod split;
 mod coordinator;
 mod read_ahead;
 
 pub use coordinator::{Action, Coordinator, CoordinatorReply, Event};
+pub use copies::other_copies;
 pub use read_ahead::{Need, ReadAhead};
 pub use split::Split;

@@ -13,7 +13,7 @@ use crate::apply::timer_writes::{adopt, is_timer};
 use crate::bug::{Bug, is_injected};
 use crate::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
 use crate::key::{Key, KeyRange, Pattern};
-use crate::placement::{is_descriptor_key, range_tag, tag};
+use crate::placement::{is_shared_key, range_tag, tag};
 use crate::state::{Authority, KeyLimit};
 use crate::view::{Components, HostError, Record, View};
 
@@ -106,8 +106,7 @@ impl ScopedView<'_> {
     }
 
     fn key_fault(&self, key: &Key) -> Option<GuestFault> {
-        // A shard's table descriptors are shared by all of its tags.
-        let is_shared = is_descriptor_key(key.as_bytes());
+        let is_shared = is_shared_key(key.as_bytes());
         self.fault(
             Pattern::of_key(key),
             if is_shared { self.tag } else { Some(tag(key.as_bytes())) },
@@ -138,7 +137,9 @@ impl View for ScopedView<'_> {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
-        if range.is_empty() || !self.admit(self.fault(Pattern::around(range), range_tag(range))) {
+        let tag = range_tag(range);
+        let tag = if tag.is_some() && is_shared_key(&range.start) { self.tag } else { tag };
+        if range.is_empty() || !self.admit(self.fault(Pattern::around(range), tag)) {
             return Ok(());
         }
         self.view.scan(range, reverse, visit)

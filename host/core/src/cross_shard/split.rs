@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use super::copies::other_copies;
 use crate::ids::ShardId;
 use crate::limits::TXN_SHARDS_MAX;
 use crate::placement::ShardRouter;
@@ -54,6 +55,14 @@ impl Split {
             let part = split.part(shard, transact);
             part.otherwise.get_or_insert_default().push(operation.clone());
             split.otherwise.push(shard);
+        }
+        // These come last in each part, because their results are not returned.
+        for (shard, write) in other_copies(router, &transact.then) {
+            split.part(shard, transact).then.push(Operation::Write(write));
+        }
+        for (shard, write) in other_copies(router, transact.otherwise.as_deref().unwrap_or(&[])) {
+            let part = split.part(shard, transact);
+            part.otherwise.get_or_insert_default().push(Operation::Write(write));
         }
         let shards = split.parts.len();
         if shards > TXN_SHARDS_MAX {

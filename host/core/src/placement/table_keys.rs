@@ -1,8 +1,10 @@
-//! The keys that are reserved for tables, and the placement of table descriptors.
+//! The keys that are reserved for tables, and the placement of descriptors and copies.
 //!
-//! Every shard stores a copy of each descriptor as an ordinary key. Guarantees that a shard's key
-//! does not depend on the number of shards. Out of scope: the rest of the layout (`aspen-tables`).
+//! Every shard stores a copy of each descriptor and each replicated table as ordinary keys.
+//! Guarantees that a shard's keys do not depend on the number of shards. Out of scope: the rest of
+//! the layout (`aspen-tables`).
 
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -16,20 +18,27 @@ use crate::limits::SHARDS_MAX;
 pub const TABLE_PREFIX: &str = "@table/";
 
 const DESCRIPTOR: &str = "/schema/{";
+const COPY: &[u8] = b"/copy/{";
+const COPY_TAG_BYTES: usize = 4;
 const ROWS: &[u8] = b"/row/";
 
 /// For each shard, the smallest decimal tag that maps to it in the largest cluster. With jump
 /// consistent hashing, the tag maps to that shard in every cluster that has it.
-static SHARD_TAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
+static SHARD_TAGS: LazyLock<Vec<String>> = LazyLock::new(|| shard_tags(0..4096));
+
+/// Like [`SHARD_TAGS`], but of equal length, so that a copy costs the same fuel on every shard.
+static COPY_TAGS: LazyLock<Vec<String>> = LazyLock::new(|| shard_tags(1000..10_000));
+
+fn shard_tags(candidates: Range<u32>) -> Vec<String> {
     let router = ShardRouter::new(SHARDS_MAX).expect("the limit is a valid shard count");
     let mut tags = vec![String::new(); usize::from(SHARDS_MAX)];
-    // A test checks that these candidates cover every shard.
-    for tag in (0..4096).rev().map(|number: u32| number.to_string()) {
+    // A test checks that the candidates cover every shard.
+    for tag in candidates.rev().map(|number| number.to_string()) {
         let shard = router.shard(tag.as_bytes());
         tags[usize::from(shard.get())] = tag;
     }
     tags
-});
+}
 
 /// Returns a tag that maps to a data shard in every cluster that has it.
 pub(crate) fn shard_tag(shard: ShardId) -> &'static str {
@@ -52,6 +61,40 @@ pub fn is_table_key(key: &[u8]) -> bool {
 /// Returns true for a copy of a table's descriptor.
 pub fn is_descriptor_key(key: &[u8]) -> bool {
     split_table_key(key).is_some_and(|(_, rest)| rest.starts_with(DESCRIPTOR.as_bytes()))
+}
+
+/// Returns true for a key that all tags of its shard share: a descriptor, or a key in a copy of a
+/// replicated table. A range within one tag is shared if its start is.
+pub fn is_shared_key(key: &[u8]) -> bool {
+    is_descriptor_key(key) || copy_tag_position(key).is_some()
+}
+
+/// Returns the tag of a data shard's copies of replicated tables.
+pub fn copy_tag(shard: ShardId) -> &'static str {
+    &COPY_TAGS[usize::from(shard.get())]
+}
+
+/// Returns the shard whose copy of a replicated table contains `key`. Returns `None` for any other
+/// key, including one in the copy of a shard that this cluster does not have.
+pub fn copy_shard(router: &ShardRouter, key: &[u8]) -> Option<ShardId> {
+    let tag = &key[copy_tag_position(key)?];
+    Some(router.shard(key)).filter(|shard| copy_tag(*shard).as_bytes() == tag)
+}
+
+/// Returns the same key in the copy of `shard`. A key that is not in a copy is unchanged.
+pub fn copy_on(key: &Key, shard: ShardId) -> Key {
+    let mut bytes = key.as_bytes().to_vec();
+    if let Some(tag) = copy_tag_position(&bytes) {
+        bytes[tag].copy_from_slice(copy_tag(shard).as_bytes());
+    }
+    Key::new(bytes).expect("the length is unchanged")
+}
+
+fn copy_tag_position(key: &[u8]) -> Option<Range<usize>> {
+    let (table, rest) = split_table_key(key)?;
+    let is_closed = rest.strip_prefix(COPY)?.get(COPY_TAG_BYTES..)?.starts_with(b"}/");
+    let start = table.len() + COPY.len();
+    (is_closed && !table.contains(&b'{')).then_some(start..start + COPY_TAG_BYTES)
 }
 
 /// Returns true for the key that logs a row's change during a schema change. These keys do not
