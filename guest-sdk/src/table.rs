@@ -40,6 +40,7 @@
 //! | attribute | meaning |
 //! |---|---|
 //! | `#[table(tag = a, key = (b, c))]` | the primary key; `key` may be one field, or omitted |
+//! | `#[table(replicated, key = (a, b))]` | a copy on every shard, which any call can read |
 //! | `#[table(name = "x")]` | the table's name, by default the struct's name in snake case |
 //! | `#[table(version = 2, from = Old)]` | a migration through `From<Old>`; `Old` derives `Row` |
 //! | `#[index(name = (a, desc(b)))]` | an index; `desc` reverses the order of a number |

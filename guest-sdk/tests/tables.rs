@@ -374,3 +374,47 @@ fn wide_table_can_be_migrated_again_and_again() {
         table = Some(next);
     }
 }
+
+#[derive(Table)]
+#[table(replicated, key = id)]
+#[unique(by_name = name, global)]
+struct Country {
+    id: u32,
+    name: String,
+}
+
+#[test]
+fn replicated_table_is_readable_under_any_tag() {
+    let mut harness = Harness::new();
+    harness.run(|| {
+        for (id, name) in [(1, "Chad"), (2, "Peru")] {
+            Country { id, name: name.into() }.insert().unwrap();
+        }
+        assert!(Country { id: 3, name: "Peru".into() }.insert().is_err());
+    });
+    harness.run(|| {
+        store::put("{order}/1", Country::get(1).unwrap().name);
+        assert_eq!(Country::by_name("Peru").first().unwrap().id, 2);
+    });
+}
+
+#[test]
+#[should_panic(expected = "different tag")]
+fn reading_a_replicated_table_does_not_make_a_call_cross_shard() {
+    Harness::new().run(|| {
+        assert!(Country::by_name("Peru").first().is_none());
+        store::put("{a}", "");
+        store::put("{b}", "");
+    });
+}
+
+#[test]
+fn replicated_table_refuses_an_index_per_row() {
+    let schema = json!({
+        "name": "t", "version": 1, "key": ["id"], "replicated": true,
+        "fields": [{"name": "id", "type": "u8"}, {"name": "code", "type": "u8"}],
+        "indexes": [{"name": "by_code", "kind": "unique", "fields": ["code"]}],
+    });
+    let error = Schema::parse(schema.to_string().as_bytes()).unwrap_err();
+    assert!(error.to_string().contains("declare it `global`"), "{error}");
+}

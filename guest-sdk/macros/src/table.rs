@@ -18,6 +18,7 @@ struct Options {
     name: String,
     /// The tag, followed by the rest of the primary key.
     key: Vec<Ident>,
+    is_replicated: bool,
     version: u32,
     from: Option<Type>,
 }
@@ -91,22 +92,29 @@ pub(crate) fn table(input: &DeriveInput) -> Result<TokenStream> {
 impl Options {
     fn parse(input: &DeriveInput) -> Result<Self> {
         let name = input.ident.to_string().to_snake_case();
-        let (mut it, mut tag) = (Self { name, key: vec![], version: 1, from: None }, None);
+        let mut it = Self { name, key: vec![], is_replicated: false, version: 1, from: None };
+        let mut tag = None;
         for attribute in input.attrs.iter().filter(|it| it.path().is_ident("table")) {
             attribute.parse_nested_meta(|option| {
                 match &*option.path.require_ident()?.to_string() {
                     "name" => it.name = option.value()?.parse::<LitStr>()?.value(),
                     "tag" => tag = Some(option.value()?.parse()?),
                     "key" => it.key = one_or_many(&option, |input| input.parse())?,
+                    "replicated" => it.is_replicated = true,
                     "version" => it.version = option.value()?.parse::<LitInt>()?.base10_parse()?,
                     "from" => it.from = Some(option.value()?.parse()?),
-                    _ => return Err(option.error("expected name, tag, key, version or from")),
+                    _ => {
+                        return Err(
+                            option.error("expected name, tag, key, replicated, version or from")
+                        );
+                    }
                 }
                 Ok(())
             })?;
         }
         let missing = || Error::new_spanned(&input.ident, "add #[table(tag = FIELD, key = FIELD)]");
-        let tag = tag.ok_or_else(missing)?;
+        let first = it.key.first().filter(|_| it.is_replicated).cloned();
+        let tag = tag.or(first).ok_or_else(missing)?;
         it.key.retain(|field| *field != tag);
         it.key.insert(0, tag);
         Ok(it)
@@ -187,10 +195,11 @@ fn names<'a>(fields: impl Iterator<Item = &'a Ident>) -> String {
 
 fn schema(options: &Options, indexes: &[Index]) -> TokenStream {
     let open = format!(
-        r#"{{"name":{},"version":{},"key":{},"indexes":[{}],"fields":"#,
+        r#"{{"name":{},"version":{},"key":{},{}"indexes":[{}],"fields":"#,
         quoted(&options.name),
         options.version,
         names(options.key.iter()),
+        if options.is_replicated { r#""replicated":true,"# } else { "" },
         indexes.iter().map(Index::json).collect::<Vec<_>>().join(",")
     );
     let fields = |ty: &dyn ToTokens| quote!(<#ty as ::aspen_guest::table::Row>::FIELDS);

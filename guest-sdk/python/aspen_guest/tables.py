@@ -88,6 +88,7 @@ class Table(Generic[Row]):
         *,
         tag: str,
         key: str | Sequence[str] = (),
+        replicated: bool = False,
         name: str | None = None,
         version: int = 1,
         migrate: Callable[[Any], Row] | None = None,
@@ -98,6 +99,7 @@ class Table(Generic[Row]):
         `name` defaults to the name of the dataclass in snake case. `migrate` converts a row of the
         previous version; its parameter must be annotated with that version's dataclass.
         `renamed_from` maps the names of fields to their names in earlier releases.
+        With `replicated`, every shard has a copy, which calls with any tag can read.
         """
         self.name = snake_case(row.__name__) if name is None else name
         """The name of the table in the cluster."""
@@ -112,6 +114,8 @@ class Table(Generic[Row]):
             "indexes": [],
             "encoding": "json",
         }
+        if replicated:
+            self._schema["replicated"] = True
         for field, former in (renamed_from or {}).items():
             at = self._row.names.index(self._row.stored_name(field))
             self._row.schema[at]["renamed_from"] = [former]

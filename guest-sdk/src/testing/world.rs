@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
+use aspen_tables::layout::is_copy;
 use aspen_tables::scans::Scans;
 
 use super::limits::{PAGE_BYTES, PAGE_ENTRIES_MAX, WRITES_BYTES_MAX, WRITES_MAX};
@@ -65,7 +66,7 @@ impl World {
     /// Records that the running call uses a key. Panics if its tag differs from that of earlier
     /// keys.
     pub(super) fn touch(&mut self, key: &[u8]) {
-        if self.is_cross_shard {
+        if self.is_cross_shard || is_copy(key) {
             return;
         }
         let first = self.first_key.get_or_insert_with(|| key.to_vec());

@@ -32,6 +32,9 @@ pub struct Descriptor {
     pub former: Vec<FormerVersion>,
     /// The fields of the primary key, starting with the tag.
     pub key: Vec<String>,
+    /// True if every shard has a copy of the rows and indexes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replicated: bool,
     /// The indexes, all of which are complete.
     pub indexes: Vec<IndexDescriptor>,
     /// The schema to which rows are being copied, until the switch.

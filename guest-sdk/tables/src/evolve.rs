@@ -125,7 +125,7 @@ impl Change {
 impl Descriptor {
     /// Returns the descriptor of a new, empty table.
     pub fn new(declared: &Schema, epoch: u64) -> Descriptor {
-        let Schema { name, version, fields, key, indexes, .. } = declared.clone();
+        let Schema { name, version, fields, key, replicated, indexes, .. } = declared.clone();
         Descriptor {
             name,
             revision: epoch,
@@ -136,6 +136,7 @@ impl Descriptor {
             former: vec![],
             fields: fields.iter().map(registered).collect(),
             key,
+            replicated,
             indexes: indexes
                 .into_iter()
                 .map(|index| IndexDescriptor { index, since: epoch })
@@ -229,7 +230,9 @@ impl Descriptor {
 
     fn evolved(&self, declared: &Schema, epoch: u64) -> Descriptor {
         let migrates = declared.version > self.version;
-        let mut next = Descriptor { epoch, ..self.entering(TableState::Ready) };
+        // A write reaches every copy, so it must wait until every shard can decode the new epoch.
+        let state = if self.replicated { TableState::Switching } else { TableState::Ready };
+        let mut next = Descriptor { epoch, ..self.entering(state) };
         if migrates {
             next.version = declared.version;
             next.since = epoch;
@@ -258,6 +261,9 @@ impl Descriptor {
 
     /// Returns the reason why a declaration cannot be registered, with the remedy.
     fn conflict(&self, declared: &Schema, purpose: Use) -> Option<String> {
+        if declared.replicated != self.replicated {
+            return Some("`replicated` cannot be added or removed; use a new table".into());
+        }
         let current = self.version;
         let wanted = declared.version;
         if wanted < current {

@@ -14,6 +14,7 @@ use crate::error::TableError;
 use crate::error::TableErrorKind::{Corrupt, Invalid, NotFound, Pending};
 use crate::layout::{self, ROWS, SEQUENCES, SHADOWS, Selection};
 use crate::limits::{PAGE_ROWS_BYTES, PAGE_ROWS_MAX};
+use crate::replicated::LocalCopy;
 use crate::row::{Row, Values};
 use crate::scans::Scans;
 use crate::schema::{Encoding, Field, Index, Schema, field, position};
@@ -41,6 +42,19 @@ pub enum Operation {
 /// # Errors
 /// Any [`TableError`], in which case nothing was written, or an error of the store.
 pub fn execute<S: CallStore>(
+    store: &mut S,
+    scans: &mut Scans,
+    schema: &Schema,
+    operation: Operation,
+    input: &[u8],
+) -> Result<Vec<u8>, S::Error> {
+    if schema.replicated {
+        return run(&mut LocalCopy::new(store, &schema.name), scans, schema, operation, input);
+    }
+    run(store, scans, schema, operation, input)
+}
+
+fn run<S: CallStore>(
     store: &mut S,
     scans: &mut Scans,
     schema: &Schema,

@@ -9,6 +9,7 @@
 //! @table/NAME/schema/{N}                                   the descriptor, once per shard
 //! @table/NAME/new/{TAG}(key)                               a shadow row, during a schema change
 //! @table/NAME/log/{TAG}(key)                               a change marker, which is empty
+//! @table/NAME/copy/{NNNN}/row/...                          a shard's copy of a replicated key
 //! ```
 //!
 //! An integer tag is preceded by bytes that make it sort numerically, as in `b{12}`.
@@ -41,6 +42,13 @@ pub const SEQUENCES: &str = "sequence/";
 /// These two are as long as [`ROWS`], so that the longest key of a row has valid siblings.
 pub const SHADOWS: &str = "new/";
 pub const MARKERS: &str = "log/";
+pub const COPIES: &str = "copy/";
+
+/// The parts of a replicated table that every shard has a copy of.
+const COPIED: [&str; 4] = [ROWS, INDEXES, SEQUENCES, SHADOWS];
+
+/// The number of bytes that a copy adds to a key, on any shard.
+const COPY_BYTES: usize = "copy/{0000}/".len();
 
 /// A selection of rows or groups: values for the leading fields, and bounds on the next field.
 /// Nulls are outside any bounds.
@@ -66,6 +74,48 @@ pub fn split(key: &[u8]) -> Option<(&str, &[u8])> {
     let rest = key.strip_prefix(TABLE_PREFIX.as_bytes())?;
     let end = rest.iter().position(|byte| *byte == b'/')?;
     Some((str::from_utf8(&rest[..end]).ok()?, &rest[end + 1..]))
+}
+
+/// Returns the prefix of the copy with this tag.
+pub(crate) fn copy_prefix(table: &str, tag: &str) -> Vec<u8> {
+    let mut key = prefix(table, COPIES);
+    ["{", tag, "}/"].iter().for_each(|text| key.extend_from_slice(text.as_bytes()));
+    key
+}
+
+/// Returns the key of a copy of `key`, or `None` if it cannot have copies.
+pub fn copy_key(key: &[u8], tag: &str) -> Option<Vec<u8>> {
+    let (table, rest) = split(key).filter(|(_, rest)| is_copied(rest))?;
+    let mut copy = copy_prefix(table, tag);
+    copy.extend_from_slice(rest);
+    checked(copy).ok()
+}
+
+/// The inverse of [`copy_key`].
+pub fn original_key(copy: &[u8]) -> Option<Vec<u8>> {
+    let (table, rest) = split(copy).filter(|_| is_copy(copy))?;
+    let rest = rest.get(COPY_BYTES..).filter(|rest| is_copied(rest))?;
+    Some([&prefix(table, ""), rest].concat())
+}
+
+/// Returns true for a key in any copy of a table.
+pub fn is_copy(key: &[u8]) -> bool {
+    split(key).is_some_and(|(_, rest)| rest.starts_with(COPIES.as_bytes()))
+}
+
+fn is_copied(rest: &[u8]) -> bool {
+    COPIED.iter().any(|part| rest.starts_with(part.as_bytes()))
+}
+
+/// Rejects a key whose copies would be too long.
+pub(crate) fn check_copyable(key: &[u8]) -> Result<(), TableError> {
+    let bytes = key.len();
+    let limit = ROW_KEY_BYTES_MAX - COPY_BYTES;
+    if bytes > limit {
+        let message = format!("key is {bytes} bytes; the limit in a replicated table is {limit}");
+        return Err(Invalid.error(message));
+    }
+    Ok(())
 }
 
 /// Returns the prefix of the entries of an index.

@@ -20,6 +20,7 @@
 //! - `store`, `write`: the storage interface, and writes that maintain indexes
 //! - `shadow`: the copies of rows that a schema change builds
 //! - `scans`: the state that keeps a function's iterators stable
+//! - `replicated`: a function's access to its shard's copy of a replicated table
 //! - `guest`: the operations of `aspen:function/tables`
 
 pub mod limits;
@@ -53,6 +54,8 @@ pub mod write;
 pub mod shadow;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod scans;
+#[cfg(not(target_arch = "wasm32"))]
+mod replicated;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod guest;
 

@@ -31,6 +31,9 @@ pub struct Schema {
     pub fields: Vec<Field>,
     /// The fields of the primary key. The first is the tag, which selects the row's shard.
     pub key: Vec<String>,
+    /// True if every shard has a copy of the rows and indexes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replicated: bool,
     #[serde(default)]
     pub indexes: Vec<Index>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -148,6 +151,14 @@ impl Schema {
         check_key(&self.fields, &self.key)?;
         check_names("indexes", self.indexes.iter().map(|index| &index.name), INDEXES_MAX)?;
         self.indexes.iter().try_for_each(|index| index.validate(&self.fields))?;
+        // Such a unique index would look like a constraint on the table, but never reject a row.
+        for Index { name, global, .. } in &self.indexes {
+            require!(
+                *global || !self.replicated || self.key.len() > 1,
+                "index {name} would cover each {} separately; declare it `global`",
+                self.key[0]
+            );
+        }
         if let Some(Previous { fields, export }) = &self.previous {
             require!(self.version > 1, "a table with a migration function needs a version above 1");
             require!(export.starts_with(MIGRATION_EXPORT), "{export} is not a migration export");

@@ -17,7 +17,7 @@ use std::ops::Range;
 
 use crate::descriptor::Descriptor;
 use crate::error::TableErrorKind::{Corrupt, Duplicate, Invalid};
-use crate::layout::{self, INDEXES, MARKERS, ROWS, SEQUENCES, SHADOWS, sibling};
+use crate::layout::{self, COPIES, INDEXES, MARKERS, ROWS, SEQUENCES, SHADOWS, sibling};
 use crate::row::{Row, epoch_of};
 use crate::schema::IndexKind;
 use crate::store::Store;
@@ -110,7 +110,7 @@ pub fn obsolete(table: &Descriptor) -> Vec<Range<Vec<u8>>> {
     let under = |prefix: Vec<u8>| prefix.clone()..[&prefix[..prefix.len() - 1], b"0"].concat();
     let part = |part| under(layout::prefix(&table.name, part));
     if !table.is_live() {
-        return [ROWS, MARKERS, INDEXES, SEQUENCES].map(part).into();
+        return [ROWS, MARKERS, INDEXES, SEQUENCES, COPIES].map(part).into();
     }
     let mut kept: Vec<_> =
         table.indexes.iter().map(|index| layout::index_prefix(&table.name, index)).collect();

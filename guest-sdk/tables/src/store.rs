@@ -27,7 +27,8 @@ pub trait Store {
         Ok(())
     }
 
-    /// Announces an access to a global index, which needs a cross-shard transaction.
+    /// Announces an access to a global index or a write to a replicated table, which need a
+    /// cross-shard transaction.
     fn use_global_index(&mut self) -> Result<(), Self::Error> {
         Ok(())
     }
@@ -38,6 +39,11 @@ pub trait CallStore: Store {
     /// Returns the table's descriptor on the shard of `key`, after [`Descriptor::admit`] has
     /// accepted the function's declaration.
     fn descriptor(&mut self, key: &[u8]) -> Result<Arc<Descriptor>, Self::Error>;
+
+    /// Returns the four-digit tag of the copies of replicated tables on the call's shard.
+    fn copy_tag(&self) -> &'static str {
+        "0000"
+    }
 
     /// Charges for values that are about to be decoded.
     fn charge(&mut self, _values: usize) -> Result<(), Self::Error> {

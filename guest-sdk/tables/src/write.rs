@@ -6,7 +6,7 @@
 use crate::descriptor::{IndexDescriptor, TableState};
 use crate::error::TableError;
 use crate::error::TableErrorKind::{Corrupt, Duplicate, Invalid, Pending};
-use crate::layout::{MARKERS, entry_key, pointer, sibling};
+use crate::layout::{MARKERS, check_copyable, entry_key, pointer, sibling};
 use crate::row::Row;
 use crate::scalar::Decimal;
 use crate::schema::{Field, Index, IndexKind, field};
@@ -72,6 +72,9 @@ pub(crate) fn write_row<'a, S: Store>(
         if index.index.global && edits.len() > earlier {
             store.use_global_index()?;
         }
+    }
+    if after.is_some_and(|row| row.table.replicated) {
+        edits.iter().map(|(key, _)| &key[..]).chain([key]).try_for_each(check_copyable)?;
     }
     let read = edits.iter().filter(|(_, edit)| !matches!(edit, Edit::Add));
     store.prefetch(read.map(|(key, _)| &key[..]))?;

@@ -62,6 +62,7 @@ export function table<
       version,
       fields: source.codec.schema(renamed),
       key: [tag, ...key].map(snakeCase),
+      replicated: declaration.replicated,
       encoding: 'json',
       indexes: schemas,
       previous: source.previous && { export: 'aspen-migrate', fields: source.previous.schema() },
@@ -78,6 +79,8 @@ export interface Declaration<F extends Fields, Tag, Key, Indexes, Old extends Fi
   tag: Tag;
   /** The remaining fields of the primary key. */
   key?: Key;
+  /** Keep a copy on every shard, which calls with any tag can read. */
+  replicated?: boolean;
   /** The indexes, counts and sums, by name. */
   indexes?: Indexes;
   /** For each renamed field, its name in earlier releases. */

@@ -13,6 +13,7 @@
 //! # Ok(()) }
 //! ```
 
+mod replicated;
 mod catalog;
 mod batch;
 mod rewrite;

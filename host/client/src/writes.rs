@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use aspen_core::entry::{Command, Fingerprint, Outcome};
 use aspen_core::ids::{RequestId, Revision, ShardId, Timestamp, Version};
+use aspen_core::placement::copy_shard;
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};
 use aspen_protocol::Request;
 use bytes::Bytes;
@@ -175,7 +176,12 @@ impl Client {
         let mut shards = operations.chain(reads);
         let first = shards.next().unwrap_or_else(|| router.only());
         let first = first.ok_or_else(no_shard)?;
-        let mut is_one = true;
+        // A write to one copy of a replicated table is a write to all of them.
+        let writes_copy = |operation: &Operation| match operation {
+            Operation::Write(write) => copy_shard(router, write.key().as_bytes()).is_some(),
+            _ => false,
+        };
+        let mut is_one = router.only().is_some() || !transact.operations().any(writes_copy);
         for shard in shards {
             is_one &= shard.ok_or_else(no_shard)? == first;
         }

@@ -19,7 +19,7 @@ use aspen_core::ids::{
 };
 use aspen_core::key::{Key, KeyRange, Value, escape};
 use aspen_core::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
-use aspen_core::placement::{ShardRouter, descriptor_key, is_descriptor_key, range_tag, tag};
+use aspen_core::placement::{ShardRouter, descriptor_key, is_shared_key, range_tag, tag};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State, TimerId};
 use aspen_core::sync::Mutex;
@@ -285,9 +285,7 @@ impl<'a> RuleCheck<'a> {
 
     fn record_key(&self, key: &[u8]) {
         let mut keys = self.keys.borrow_mut();
-        if keys.len() < 2
-            && !is_descriptor_key(key)
-            && keys.iter().all(|first| tag(first) != tag(key))
+        if keys.len() < 2 && !is_shared_key(key) && keys.iter().all(|first| tag(first) != tag(key))
         {
             keys.push(key.to_vec());
         }

@@ -47,8 +47,9 @@ pub async fn run(client: &Client, options: &Export) -> Result<(), Failure> {
     report_omissions(client, &options.prefix).await
 }
 
-/// Only a backup includes the job that would finish a schema change.
-fn check_table(Item { key, record }: &Item) -> Result<(), Failure> {
+/// Only a backup includes the job that would finish a schema change. The copies of a replicated
+/// table are omitted, because an import builds its own.
+fn check_table(Item { key, record }: &Item) -> Result<bool, Failure> {
     if let Some((name, _)) = layout::split(key.as_bytes())
         && descriptor_key(name, ShardId::new(0)).is_ok_and(|primary| primary == *key)
         && let Ok(table) = Descriptor::decode(name, record.value.as_bytes())
@@ -59,7 +60,7 @@ fn check_table(Item { key, record }: &Item) -> Result<(), Failure> {
              another time with --at, or use `aspen backup`"
         )));
     }
-    Ok(())
+    Ok(!layout::is_copy(key.as_bytes()))
 }
 
 async fn report_omissions(client: &Client, range: &KeyRange) -> Result<(), Failure> {

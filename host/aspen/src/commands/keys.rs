@@ -335,14 +335,15 @@ impl Drop for InterruptionNotice<'_> {
 
 /// Streams entries until the limit is reached, the range ends or the output is closed.
 pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
-    scan_checked(client, options, |_| Ok(())).await
+    scan_checked(client, options, |_| Ok(true)).await
 }
 
-/// Like [`scan`], but stops at an entry that `check` rejects.
+/// Like [`scan`], but stops at an entry that `check` rejects, and omits one for which it returns
+/// false.
 pub async fn scan_checked(
     client: &Client,
     options: &Scan,
-    check: fn(&Item) -> Result<(), Failure>,
+    check: fn(&Item) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let Scan { limit, reverse, keys_only, consistent: snapshot, at, .. } = *options;
     let at = at.or(snapshot.then_some(ReadAt::Snapshot)).or(options.stale.map(ReadAt::Stale));
@@ -359,7 +360,9 @@ pub async fn scan_checked(
         for Item { key, record } in &items {
             rows.prepare(client, key, &record.value).await;
         }
-        let lines = items.iter().map(|item| check(item).and_then(|()| line(rows, options, item)));
+        let lines = items
+            .iter()
+            .map(|item| if check(item)? { line(rows, options, item) } else { Ok(vec![]) });
         let lines = lines.collect::<Result<Vec<_>, _>>()?.concat();
         if !try_print(&[names.take().unwrap_or_default(), lines].concat())? {
             scan.close().await;

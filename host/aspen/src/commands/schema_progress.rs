@@ -145,6 +145,7 @@ pub fn schema_text(schema: &Schema) -> String {
     let mut lines = vec![format!("table {name}, version {version}")];
     lines.extend(fields.iter().map(ToString::to_string));
     lines.push(format!("primary key ({})", key.join(", ")));
+    lines.extend(schema.replicated.then(|| "replicated on every shard".into()));
     lines.extend(indexes.iter().map(ToString::to_string));
     lines.join("\n  ")
 }

@@ -162,13 +162,14 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
 
 async fn describe(client: &Client, Target { table, json }: &Target) -> Result<(), Failure> {
     let descriptor = read::descriptor(client, table, ReadAt::Latest).await?;
-    let Descriptor { name, version, fields, key, indexes, .. } = descriptor.clone();
+    let Descriptor { name, version, fields, key, replicated, indexes, .. } = descriptor.clone();
     let indexes = indexes.into_iter().map(|it| it.index).collect();
     let mut text = schema_text(&Schema {
         name,
         version,
         fields,
         key,
+        replicated,
         indexes,
         previous: None,
         encoding: Default::default(),

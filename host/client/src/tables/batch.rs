@@ -14,12 +14,15 @@ use aspen_tables::TableError;
 use aspen_tables::layout::Cell;
 use aspen_tables::store::Store;
 
+use super::replicated::copy_of;
 use crate::error::Error;
 use crate::handles::Tables;
 use crate::options::ReadAt;
 
 #[derive(Default)]
 pub(super) struct Batch {
+    /// True if writes also go to the copies of a replicated table.
+    pub writes_copies: bool,
     records: BTreeMap<Vec<u8>, Option<Record>>,
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The keys that the work has read.
@@ -97,6 +100,11 @@ impl Store for Batch {
     }
 
     fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), TableError> {
+        if self.writes_copies
+            && let Some(copy) = copy_of(key)
+        {
+            self.writes.insert(copy, value.map(Vec::from));
+        }
         self.writes.insert(key.into(), value.map(Vec::from));
         Ok(())
     }

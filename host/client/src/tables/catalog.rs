@@ -53,12 +53,13 @@ impl Tables<'_> {
         self.live(table, PRIMARY, ReadAt::Latest).await
     }
 
-    /// Copies every valid descriptor to the shards that lack it. This is needed after the keys of
-    /// tables have been restored to a cluster with another number of shards. Requires the `admin`
-    /// permission.
+    /// Copies every valid descriptor to the shards that lack it, and likewise the rows of
+    /// replicated tables. This is needed after the keys of tables have been restored to a cluster
+    /// with another number of shards. Requires the `admin` permission.
     pub async fn distribute_schemas(self) -> Result<(), Error> {
         for name in self.names().await? {
             match self.synchronize(&name).await {
+                Ok(Some(table)) => self.build_copies(&table).await?,
                 Err(error) if error.kind() != ErrorKind::FailedPrecondition => return Err(error),
                 _ => {}
             }
@@ -118,6 +119,7 @@ impl Tables<'_> {
             Some(it) if it.state != TableState::Dropped => return refused("already exists"),
             earlier => table.revision.max(earlier.as_ref().map_or(0, |it| it.revision + 1)),
         };
+        self.build_copies(table).await?;
         let value = Descriptor { revision, ..table.clone() }.encode();
         // The authoritative copy is last, so that an interrupted import can be repeated.
         for shard in self.client.router().all().skip(1).chain([PRIMARY]) {
@@ -129,11 +131,11 @@ impl Tables<'_> {
         Ok(())
     }
 
-    /// Copies the authoritative descriptor to every shard.
-    pub(super) async fn synchronize(self, name: &str) -> Result<(), Error> {
+    /// Copies the authoritative descriptor to every shard, and returns it.
+    pub(super) async fn synchronize(self, name: &str) -> Result<Option<Descriptor>, Error> {
         match self.stored(name, PRIMARY, ReadAt::Latest).await?.table {
-            Some(table) => self.distribute(&table).await,
-            None => Ok(()),
+            Some(table) => self.distribute(&table).await.map(|()| Some(table)),
+            None => Ok(None),
         }
     }
 
@@ -185,14 +187,6 @@ impl Tables<'_> {
             Outcome::Committed { .. } => Ok(()),
             Outcome::Conflict { revision, conflicts } => Err(Error::conflict(revision, conflicts)),
             _ => Err(Error::bad_outcome()),
-        }
-    }
-
-    /// Commits writes to the keys of tables. Returns false after a conflict.
-    pub(super) async fn try_commit(self, transaction: TransactionBuilder) -> Result<bool, Error> {
-        match self.client.forced().commit(transaction.build()?).await {
-            Err(error) if error.kind() == ErrorKind::Conflict => Ok(false),
-            result => result.map(|_| true),
         }
     }
 }

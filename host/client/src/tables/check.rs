@@ -22,6 +22,7 @@ use aspen_tables::shadow::is_stale;
 use aspen_tables::write::Total;
 use futures::TryStreamExt;
 
+use super::replicated::Difference;
 use crate::arguments::to_key;
 use crate::error::{Error, ErrorKind};
 use crate::handles::{SchemaEvent, Tables};
@@ -60,6 +61,8 @@ pub enum ProblemKind {
     ExtraEntry,
     /// A count or sum differs from the rows of its group.
     WrongTotal,
+    /// In a replicated table, a shard's copy of the key is missing, different or extra.
+    WrongCopy,
     /// A sequence cannot be decoded. Once it is deleted, it restarts after the highest id.
     CorruptSequence,
     /// The row has the same values in this unique index as another row.
@@ -94,8 +97,8 @@ struct Group {
 }
 
 impl Tables<'_> {
-    /// Checks that a table's indexes, counts and sums match its rows, and repairs them if `repair`
-    /// is true.
+    /// Checks that a table's indexes, counts, sums and copies match its rows, and repairs them if
+    /// `repair` is true.
     ///
     /// # Errors
     /// `NotFound` if the table does not exist.
@@ -119,13 +122,23 @@ impl Tables<'_> {
                 };
                 report.problems.push(Problem { kind, key: to_key(key)?, is_repaired });
             }
+            let differences = match self.check_copies(&descriptor, repair).await {
+                Err(error) if error.reply() == Some(&ErrorReply::ViewLost) => continue,
+                result => result?,
+            };
+            for Difference { key, is_repaired, .. } in differences {
+                let kind = ProblemKind::WrongCopy;
+                report.problems.push(Problem { kind, key: to_key(key)?, is_repaired });
+            }
             return Ok(report);
         }
         Err(Error::new(ErrorKind::Unavailable, "the schema or a leader changed on every attempt"))
     }
 
     async fn examine(self, table: &Descriptor) -> Result<Checker<'_>, Error> {
-        let range = KeyRange::prefix(layout::prefix(&table.name, ""));
+        let mut range = KeyRange::prefix(layout::prefix(&table.name, ""));
+        // Only the copies of a replicated table precede the indexes.
+        range.start = layout::prefix(&table.name, INDEXES).into();
         let mut scan = self.client.scan(range, ScanOptions::default().at(ReadAt::Snapshot)).await?;
         let prefixes =
             table.indexes.iter().map(|it| layout::index_prefix(&table.name, it)).collect();
@@ -258,6 +271,7 @@ impl fmt::Display for ProblemKind {
             Self::MissingEntry => f.write_str("missing index entry"),
             Self::ExtraEntry => f.write_str("index entry without a row"),
             Self::WrongTotal => f.write_str("wrong count or sum"),
+            Self::WrongCopy => f.write_str("wrong copy on some shards"),
             Self::CorruptSequence => f.write_str("corrupt sequence"),
             Self::DuplicateRow(index) => write!(f, "duplicate in unique index {index}"),
             Self::CorruptRow(error) => write!(f, "{error}"),

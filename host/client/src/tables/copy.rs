@@ -18,7 +18,7 @@ use aspen_tables::store::Store;
 use tokio::time::Instant;
 
 use super::batch::Batch;
-use super::rewrite::{Rejections, Step, Task, Work};
+use super::rewrite::{Rejections, Step, Task, Work, writes_per_key};
 use crate::error::{Error, ErrorKind};
 use crate::options::ReadAt;
 
@@ -42,11 +42,13 @@ pub(super) struct Clean<'a>(pub &'a Descriptor);
 
 impl Work for CopyRows<'_> {
     fn operations(&self) -> usize {
-        3 + usize::from(self.removes_markers) + 2 * self.target.new_indexes().count()
+        (3 + usize::from(self.removes_markers) + 2 * self.target.new_indexes().count())
+            * writes_per_key(self.table)
     }
 
     fn is_serial(&self) -> bool {
-        self.target.new_indexes().any(|it| it.index.global && it.index.is_aggregate())
+        self.table.replicated
+            || self.target.new_indexes().any(|it| it.index.global && it.index.is_aggregate())
     }
 
     fn sibling(&self, task: &Task) -> Option<Vec<u8>> {
@@ -147,7 +149,11 @@ impl CopyRows<'_> {
 
 impl Work for Clean<'_> {
     fn operations(&self) -> usize {
-        4
+        4 * writes_per_key(self.0)
+    }
+
+    fn is_serial(&self) -> bool {
+        self.0.replicated
     }
 
     fn sibling(&self, task: &Task) -> Option<Vec<u8>> {
@@ -170,6 +176,9 @@ impl Work for Clean<'_> {
         };
         let (cleaned, transact) = step.batch.run(step.tables, work).await?;
         cleaned?;
+        if step.batch.writes_copies {
+            return step.tables.client.forced().commit(transact).await.map(|_| vec![]);
+        }
         step.tables.commit_step(step.shard, JobStep { transact, ..JobStep::default() }).await?;
         Ok(vec![])
     }

@@ -16,7 +16,7 @@ use aspen_tables::write::{duplicate, replace};
 
 use super::batch::Batch;
 use super::catalog::live;
-use super::rewrite::{Rejections, Step, Task, Work};
+use super::rewrite::{Rejections, Step, Task, Work, writes_per_key};
 use crate::error::{Error, ErrorKind};
 use crate::handles::Tables;
 
@@ -91,11 +91,12 @@ impl Work for Import {
     const IS_VISIBLE: bool = true;
 
     fn operations(&self) -> usize {
-        3 + 2 * self.table.indexes.len()
+        (3 + 2 * self.table.indexes.len()) * writes_per_key(&self.table)
     }
 
     fn is_serial(&self) -> bool {
-        self.table.indexes.iter().any(|it| it.index.global && it.index.is_aggregate())
+        self.table.replicated
+            || self.table.indexes.iter().any(|it| it.index.global && it.index.is_aggregate())
     }
 
     async fn commit(&self, mut step: Step<'_>) -> Result<Rejections, Error> {

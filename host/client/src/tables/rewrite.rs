@@ -57,7 +57,8 @@ pub(super) trait Work: Sync {
     /// Returns the usual number of reads and writes per task.
     fn operations(&self) -> usize;
 
-    /// Returns true if transactions on different shards would conflict.
+    /// Returns true if transactions on different shards would conflict, or would each involve all
+    /// shards.
     fn is_serial(&self) -> bool {
         false
     }
@@ -109,6 +110,11 @@ impl Tables<'_> {
             None => Ok(writers.into_iter().flat_map(|writer| writer.rejections).collect()),
         }
     }
+}
+
+/// Returns how often a key counts toward the limits of a transaction. All of its copies count once.
+pub(super) fn writes_per_key(table: &Descriptor) -> usize {
+    1 + usize::from(table.replicated)
 }
 
 /// Writes the rows of one shard.
@@ -172,11 +178,13 @@ impl ShardWriter<'_> {
         }
         let mut batch = Batch::default();
         batch.fetch(tables, keys).await?;
-        if tasks.len() > 1 && batch.bytes() > STEP_BYTES {
-            return Err(Error::invalid("the rows are too large for one transaction"));
-        }
         let stored = batch.stored(&descriptor_key).ok_or_else(|| not_found(name))?;
         let table = Descriptor::decode(name, stored)?;
+        // Each shard deletes its own copy of a dropped table.
+        batch.writes_copies = table.replicated && table.is_live();
+        if tasks.len() > 1 && batch.bytes() * writes_per_key(&table) > STEP_BYTES {
+            return Err(Error::invalid("the rows are too large for one transaction"));
+        }
         work.commit(Step { tables, shard, table, descriptor_key, batch, tasks }).await
     }
 }

@@ -17,7 +17,7 @@ use aspen_core::state::{Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask};
 use aspen_core::transaction::TransactionBuilder;
 use aspen_net::Backoff;
 use aspen_tables::descriptor::{Descriptor, TableState};
-use aspen_tables::layout::{self, MARKERS, ROWS, SHADOWS};
+use aspen_tables::layout::{self, COPIES, MARKERS, ROWS, SHADOWS};
 use aspen_tables::row::Row;
 use aspen_tables::{evolve, shadow};
 use futures::future::{BoxFuture, join_all, try_join_all};
@@ -485,7 +485,13 @@ impl Runner<'_> {
 
     async fn distribute(&self) -> Result<(), Error> {
         let all: Vec<_> = self.descriptors.iter().map(|it| self.tables.distribute(it)).collect();
-        join_all(all).await.into_iter().collect()
+        join_all(all).await.into_iter().collect::<Result<(), _>>()?;
+        // A call writes a replicated table under the descriptor of its own shard, and may not have
+        // locked the row yet. This scan waits for the calls that saw an earlier descriptor.
+        for table in self.descriptors.iter().filter(|table| table.replicated) {
+            self.up_to_last_key(part(table, COPIES)).boxed().await?;
+        }
+        Ok(())
     }
 
     /// Enters a phase, and moves the tables that are changing to `state`.

@@ -47,6 +47,8 @@ pub(crate) struct CallData {
     view: ErasedView,
     /// `None` in a cross-shard call.
     pub shard: Option<ShardId>,
+    /// The shard of the call's routing key.
+    pub home: ShardId,
     pub router: ShardRouter,
     /// The call's writes.
     pub overlay: Overlay,
@@ -82,6 +84,7 @@ impl CallData {
             // SAFETY: the caller upholds the condition above.
             view: unsafe { ErasedView::new(view) },
             shard: input.shard,
+            home: input.router.shard(input.key),
             router: input.router,
             overlay: Overlay::new(input.revision.unwrap_or_default()),
             revision: input.revision,

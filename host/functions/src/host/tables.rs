@@ -10,7 +10,7 @@ use aspen_core::function::GuestFault;
 use aspen_core::ids::ShardId;
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::{KEY_BYTES_MAX, SCAN_ENTRIES_MAX, VALUE_BYTES_MAX};
-use aspen_core::placement::descriptor_key;
+use aspen_core::placement::{copy_tag, descriptor_key};
 use aspen_tables::TableErrorKind;
 use aspen_tables::descriptor::{Descriptor, unregistered};
 use aspen_tables::guest::{self, Operation};
@@ -207,6 +207,10 @@ impl CallStore for Access<'_> {
         let table = self.read_descriptor(self.shard(key))?;
         // This runs once per row.
         self.fuel.charge(TABLE_FIELD_FUEL * table.fields.len() as u64, 0).map(|()| table)
+    }
+
+    fn copy_tag(&self) -> &'static str {
+        copy_tag(self.call.shard.unwrap_or(self.call.home))
     }
 
     fn charge(&mut self, values: usize) -> Result<(), CallStop> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use aspen_client::tables::{Descriptor, TableState};
 use aspen_client::{Client, Key, ShardId, Value, is_consumer_key};
-use aspen_core::placement::{descriptor_key, is_descriptor_key};
+use aspen_core::placement::{descriptor_key, is_shared_key};
 use aspen_tables::layout;
 
 use crate::failure::Failure;
@@ -21,7 +21,7 @@ pub struct Filter {
 
 struct Table {
     exists: bool,
-    /// The number of keys in the input, apart from descriptors.
+    /// The number of keys in the input, apart from descriptors and copies.
     keys: u64,
     descriptor: Option<Descriptor>,
 }
@@ -58,7 +58,7 @@ impl Filter {
             let descriptor = Descriptor::decode(name, value.as_bytes())?;
             table.descriptor = Some(descriptor).filter(|it| it.state != TableState::Dropped);
         }
-        let is_data = !is_descriptor_key(key.as_bytes());
+        let is_data = !is_shared_key(key.as_bytes());
         table.keys += u64::from(is_data);
         Ok(is_data && !table.exists)
     }
