@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use aspen_client::{Client, Error, Item, KeyRange, ReadAt, ScanOptions, TransactionBuilder, Val};
-use aspen_core::placement::descriptor_key;
+use aspen_core::placement::{copy_tag, descriptor_key};
 use aspen_tables::component::append_schemas;
 use aspen_tables::descriptor::{Descriptor, IndexDescriptor, TableState};
 use aspen_tables::guest::Operation;
@@ -159,6 +159,9 @@ pub async fn audit(client: &Client) -> Result<BTreeMap<u32, Vec<Value>>, Error> 
     copies.sort_by_key(|table| table.revision);
     copies.dedup();
     let is_live = copies.iter().all(Descriptor::is_live);
+    if is_live {
+        audit_copies(client, &items, copies.iter().any(|table| table.replicated));
+    }
     for table in &copies {
         let current = |(key, value)| match stored_row(table, value) {
             Some(row) => (key, row),
@@ -173,7 +176,7 @@ pub async fn audit(client: &Client) -> Result<BTreeMap<u32, Vec<Value>>, Error> 
     if let [table @ Descriptor { state: TableState::Ready, .. }] = &copies[..] {
         let indexes =
             table.indexes.iter().map(|it| format!("index/{}/{:x}/", it.index.name, it.since));
-        let parts = indexes.chain(["row/", "schema/", "sequence/"].map(String::from));
+        let parts = indexes.chain(["copy/", "row/", "schema/", "sequence/"].map(String::from));
         let expected: usize = parts.map(|part| under(&items, &part).count()).sum();
         assert_eq!(items.len(), expected, "tables: a job left keys behind");
     }
@@ -183,6 +186,19 @@ pub async fn audit(client: &Client) -> Result<BTreeMap<u32, Vec<Value>>, Error> 
         (integer(&values[1]) as u32, values)
     };
     Ok(rows.into_iter().map(values).collect())
+}
+
+/// Asserts that a replicated table has one exact copy per shard, and that any other has none.
+fn audit_copies(client: &Client, items: &[Item], is_replicated: bool) {
+    let mut count = 0;
+    for shard in client.router().all().filter(|_| is_replicated) {
+        for part in ["index/", "new/", "row/", "sequence/"] {
+            let copy = format!("copy/{{{}}}/{part}", copy_tag(shard));
+            assert!(under(items, &copy).eq(under(items, part)), "tables: {copy} differs");
+            count += under(items, part).count();
+        }
+    }
+    assert_eq!(under(items, "copy/").count(), count, "tables: a copy belongs to no shard");
 }
 
 fn audit_index(items: &[Item], rows: &[(&[u8], Value)], entry: &IndexDescriptor) {

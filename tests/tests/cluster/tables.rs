@@ -3,6 +3,7 @@
 mod changes;
 mod dependents;
 mod order;
+mod replicated;
 
 use aspen_client::tables::{ImportMode, ProblemKind, Query, Row, Schema};
 use aspen_client::{

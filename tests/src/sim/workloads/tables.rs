@@ -3,14 +3,17 @@
 //! One client uploads components with various indexes, sets canaries, drops indexes and migrates
 //! the rows, and abandons some of these changes halfway. Some of them violate a unique index, and
 //! another client cancels some. In every snapshot, the indexes of every shard's schema must match
-//! the rows and have no duplicates. No write may be lost, and every job must finish.
+//! the rows and have no duplicates. No write may be lost, and every job must finish. In some runs
+//! the table is replicated, and every shard's copy must also match.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use aspen_client::{Client, Error, ErrorKind, GuestFault};
+use aspen_tables::descriptor::Descriptor;
 use aspen_tables::guest::Operation;
+use aspen_tables::schema::Schema;
 use aspen_tables::value::Value;
 use futures::future::join;
 use madsim::time::{sleep, timeout};
@@ -30,6 +33,8 @@ const COLORS: [&str; 4] = ["red", "green", "blue", "gray"];
 struct Progress {
     /// The table will not be dropped anymore.
     is_permanent: AtomicBool,
+    /// The table is permanent and replicated, so calls with any tag can write a row.
+    is_replicated: AtomicBool,
     is_done: AtomicBool,
 }
 
@@ -48,7 +53,7 @@ struct Expected {
 }
 
 pub async fn prepare(client: &Client) {
-    upload(client, 1, &some_of(&INDEXES)).await;
+    create(client).await;
 }
 
 pub fn start(site: &Site<'_>) -> RunningWorkload {
@@ -70,10 +75,11 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             finish_jobs(&client).await;
-            let version = retry_until_ok(|| client.tables().describe(ITEM)).await.version;
+            let Descriptor { version, replicated, .. } =
+                retry_until_ok(|| client.tables().describe(ITEM)).await;
             // The active component must match the table.
             retry_until_ok(|| execute(&client, 0, Operation::Get, key(0))).await;
-            upload(&client, version + 1, without_unique()).await;
+            upload(&client, Schema { replicated, ..schema(version + 1, without_unique()) }).await;
             let mut stored = retry_until_ok(|| audit(&client)).await;
             for (id, expected) in rows.try_iter() {
                 let row = stored.remove(&id);
@@ -94,8 +100,13 @@ fn some_of(indexes: &[&'static str]) -> Vec<&'static str> {
     indexes.iter().copied().filter(|_| random_bool(0.35)).collect()
 }
 
-async fn upload(client: &Client, version: u32, indexes: &[&str]) {
-    let component = component(&schema(version, indexes));
+async fn create(client: &Client) {
+    let replicated = random_bool(0.25);
+    upload(client, Schema { replicated, ..schema(1, &some_of(&INDEXES)) }).await;
+}
+
+async fn upload(client: &Client, schema: Schema) {
+    let component = component(&schema);
     retry_until_ok(|| client.functions().upload(ITEM, component.clone())).await;
 }
 
@@ -113,7 +124,7 @@ async fn deploy(worker: Worker, progress: Arc<Progress>) {
         retry_until_ok(|| client.tables().drop_table(ITEM)).await;
         let rows = retry_until_ok(|| audit(client)).await;
         assert!(rows.is_empty(), "tables: a dropped table has rows {rows:?}");
-        upload(client, 1, &some_of(&INDEXES)).await;
+        create(client).await;
     }
     progress.is_permanent.store(true, Relaxed);
     let mut step = 0;
@@ -121,11 +132,13 @@ async fn deploy(worker: Worker, progress: Arc<Progress>) {
         if random_bool(0.8) {
             finish_jobs(client).await;
         }
-        let version = retry_until_ok(|| client.tables().describe(ITEM)).await.version;
+        let Descriptor { version, replicated, .. } =
+            retry_until_ok(|| client.tables().describe(ITEM)).await;
+        progress.is_replicated.store(replicated, Relaxed);
         let indexes = some_of(&INDEXES);
-        let next = component(&schema(version, &indexes));
+        let next = component(&Schema { replicated, ..schema(version, &indexes) });
         if random_bool(0.4) {
-            let next = component(&schema(version + 1, &indexes));
+            let next = component(&Schema { replicated, ..schema(version + 1, &indexes) });
             attempt(&worker, "migrate", functions.upload(ITEM, next)).await;
         } else if random_bool(0.25) {
             for index in indexes {
@@ -201,9 +214,10 @@ async fn write(worker: Worker, progress: &Progress, first: u32) -> Vec<Expected>
         let code = random_bool(0.7).then(|| if random_bool(0.08) { 0 } else { id });
         let row = random_bool(0.85).then(|| row(id, color, code, rand::random()));
         let is_permanent = progress.is_permanent.load(Relaxed);
+        let home = if progress.is_replicated.load(Relaxed) { random_range(0..ROWS) } else { id };
         let result = match row.clone() {
-            Some(row) => execute(&worker.client, id, Operation::Upsert, row).await,
-            None => execute(&worker.client, id, Operation::Delete, key(id)).await,
+            Some(row) => execute(&worker.client, home, Operation::Upsert, row).await,
+            None => execute(&worker.client, home, Operation::Delete, key(id)).await,
         };
         report(&worker, "write", &result);
         match result.map_err(|error| error.kind()) {

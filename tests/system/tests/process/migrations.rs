@@ -106,6 +106,21 @@ fn process_imports_neither_reinterpret_rows_nor_rewind_a_schema() {
 }
 
 #[test]
+fn process_export_has_each_replicated_row_once_and_import_builds_the_copies() {
+    let node = Node::start(2);
+    node.does(&upload(&node, &Schema { replicated: true, ..schema(1, &INDEXES) }));
+    let file = write(&node, "rows.csv", "shop,id,color,code,price\ns1,1,red,1,300");
+    node.does(&format!("table import item {file}"));
+    assert!(node.does("table describe item").contains("replicated"));
+    assert_eq!(node.does("table export item").lines().count(), 1);
+    let keys = node.does("data export @table/item/");
+    assert_eq!(keys.matches("/row/").count(), 1, "{keys}");
+    let other = Node::start(3);
+    other.does(&format!("data import {} --force", write(&other, "keys", keys)));
+    assert_eq!(other.with_client(audit).unwrap().len(), 1);
+}
+
+#[test]
 fn process_copies_report_what_they_lack() {
     let node = start();
     node.with_client(async |client| {
