@@ -33,7 +33,7 @@ CREATE TABLE order_line (
   PRIMARY KEY (warehouse, district, order_id, number));
 
 CREATE TABLE item (
-  warehouse int, id int, image int, name text, price numeric(5,2), data text, PRIMARY KEY (id));
+  id int, image int, name text, price numeric(5,2), data text, PRIMARY KEY (id));
 
 CREATE TABLE stock (
   warehouse int, item int, quantity int, dist_01 text, dist_02 text, dist_03 text, dist_04 text,

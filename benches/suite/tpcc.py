@@ -60,8 +60,7 @@ class Postgres(stores.Postgres):
         self.sql((ROOT / "benches/peers/tpcc.sql").read_text())
         rows = 0
         for table in TABLES:
-            only = "WHERE warehouse = 1" if table == "item" else ""
-            copy = f"COPY {table} FROM '{files / table}.csv' (FORMAT csv, HEADER match) {only}"
+            copy = f"COPY {table} FROM '{files / table}.csv' (FORMAT csv, HEADER match)"
             rows += int(self.sql(copy).split()[-1])
         self.sql("VACUUM ANALYZE")
         self.sql("CHECKPOINT")

@@ -79,10 +79,11 @@ def rows(warehouses, percent):
         dict(id=id, image=between(1, 10_000), name=text(14, 24), price=decimal(100, 10_000, 2),
              data=description())
         for id in range(1, 1000 * percent + 1)]
+    for item in catalog:
+        yield "item", item
     for warehouse in range(1, warehouses + 1):
         yield "warehouse", dict(id=warehouse, **site(100 * count))
         for item in catalog:
-            yield "item", dict(warehouse=warehouse, **item)
             yield "stock", dict(
                 warehouse=warehouse, item=item["id"], quantity=between(10, 100),
                 **{f"dist_{it:02}": text(24, 24) for it in range(1, 11)},

@@ -242,7 +242,7 @@ pub mod tpcc {
     fn add_line(order: &Orders, number: u32, line: Line) -> Result<Priced, String> {
         let Orders { warehouse, district, id: order_id, .. } = *order;
         let Line { item, supplier, quantity } = line;
-        let Item { name, price, data, .. } = Item::get(warehouse, item).ok_or("no such item")?;
+        let Item { name, price, data, .. } = Item::get(item).ok_or("no such item")?;
         let mut stock = Stock::get(supplier, item).ok_or("no such stock")?;
         if stock.quantity < quantity + 10 {
             stock.quantity += 91;

@@ -1,4 +1,4 @@
-//! The nine tables of the specification (clause 1.3). The tag is the warehouse.
+//! The nine tables of the specification (clause 1.3). All but the items are tagged by warehouse.
 
 use aspen_guest::{Decimal, Table, Timestamp};
 
@@ -122,11 +122,10 @@ pub struct OrderLine {
     pub district_info: String,
 }
 
-/// The catalog. Each warehouse has a copy, so that an order stays on one shard.
+/// The catalog. Each shard has a copy, so that an order stays on one shard.
 #[derive(Table)]
-#[table(tag = warehouse, key = id)]
+#[table(replicated, key = id)]
 pub struct Item {
-    pub warehouse: u32,
     pub id: u32,
     pub image: u32,
     pub name: String,
