@@ -10,6 +10,7 @@
 //! Out of scope: sending messages, waiting and retrying (`aspen-node`).
 
 mod read_cache;
+mod copies;
 mod split;
 mod group;
 mod view;
@@ -18,6 +19,7 @@ mod coordinator;
 
 pub use call::{CrossShardCall, Run};
 pub use coordinator::{Action, Coordinator, CoordinatorReply, Event};
+pub use copies::other_copies;
 pub use group::{Group, Member};
 pub use read_cache::{Fetch, Fetched, ReadCache, Source};
 pub use split::Split;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use aspen_core::function::Contention;
 use aspen_client::{
     CallEndKind, CallRecord, Client, ComponentHash, FunctionStatistics, Histogram, LogPosition,
     Name,
 };
+use aspen_core::function::Contention;
 use aspen_core::function::GuestFault;
 use clap::Args;
 use serde_json::{Value as Json, json};

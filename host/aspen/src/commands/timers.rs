@@ -139,10 +139,6 @@ async fn set(client: &Client, options: &Set) -> Result<(), Failure> {
     let (component, args) = parse(client, RunMode::Call, component, function, args).await?;
     // A function without a declaration has no route, and accepts any name.
     if let Ok(route) = client.route(&component, function, &args).await {
-        if route.cross_shard {
-            let message = format!("{function} is cross-shard, but a timer runs on one shard");
-            return Err(Failure::usage(message));
-        }
         if tag(route.key.as_bytes()) != tag(name.as_bytes()) {
             let message = format!("the name must have the call's tag, as in {}/timer", route.key);
             return Err(Failure::usage(message));

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::cross_shard::copies::other_copies;
 use crate::ids::{Caller, ShardId};
 use crate::limits::RESULTS_BYTES_MAX;
 use crate::placement::ShardRouter;
@@ -56,6 +57,18 @@ impl Split {
             let part = split.part(shard, transact);
             part.transact.otherwise.get_or_insert_default().push(operation.clone());
             split.otherwise.push(shard);
+        }
+        // These come last in each part, because their results are not returned.
+        for (shard, write) in other_copies(router, &transact.then) {
+            split.part(shard, transact).transact.then.push(write.into());
+        }
+        for (shard, write) in other_copies(router, Branch::Otherwise.of(transact)) {
+            split
+                .part(shard, transact)
+                .transact
+                .otherwise
+                .get_or_insert_default()
+                .push(write.into());
         }
         Ok(split)
     }

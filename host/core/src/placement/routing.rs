@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::router::tag;
 use crate::key::Key;
-use crate::val::Val;
+use crate::val::{Val, encode_vals};
 
 /// A function's declaration. The default declares nothing, so callers supply a routing key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,11 +49,16 @@ impl Routing {
     }
 
     /// Returns the routing key `{TAG}`, or `None` if the call has no valid tag. A cross-shard
-    /// function without a tag uses its own name, so that repeated calls have one coordinator.
+    /// function without a tag uses its name and a hash of its arguments, so that its calls are
+    /// spread over all coordinators, and a repeated call has the same one.
     pub fn key(&self, function: &str, args: &[Val]) -> Option<Key> {
         let tag = match &self.tag {
             Some(source) => source.tag(args)?,
-            None => self.cross_shard.then_some(function)?.into(),
+            None if self.cross_shard => {
+                format!("{function}/{:x}", seahash::hash(&encode_vals(args).unwrap_or_default()))
+                    .into()
+            }
+            None => return None,
         };
         Key::new(["{", &tag, "}"].concat()).ok()
     }

@@ -14,7 +14,7 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::{CAUSE, CallInput, GuestFault, Manifest, Observed};
 use aspen_core::ids::{Caller, CallerPrincipal, Revision, ShardId};
 use aspen_core::key::{INTERNAL_KEY_MESSAGE, Key, KeyRange, Pattern, is_internal};
-use aspen_core::placement::{ShardRouter, is_descriptor_key, range_tag, tag};
+use aspen_core::placement::{ShardRouter, is_shared_key, range_tag, tag};
 use aspen_core::view::View;
 use aspen_tables::descriptor::Descriptor;
 use aspen_tables::scans::Scans;
@@ -148,13 +148,15 @@ impl CallData {
     /// Like [`Self::key`], for a range that is about to be scanned.
     pub(crate) fn check_range(&self, range: &KeyRange) -> Result<(), CallStop> {
         self.reads.count_range(range);
-        let is_local = range.is_empty() || range_tag(range) == Some(tag(&self.routing_key));
+        let is_local = range.is_empty()
+            || range_tag(range)
+                .is_some_and(|it| it == tag(&self.routing_key) || self.is_shared(&range.start));
         self.check_access(is_local, || Pattern::around(range), || self.router.range_shard(range))
     }
 
     /// True for a key that belongs to all tags of the call's shard.
     fn is_shared(&self, key: &[u8]) -> bool {
-        is_descriptor_key(key) && self.router.shard(key) == self.home
+        is_shared_key(key) && self.router.shard(key) == self.home
     }
 
     fn check_access(

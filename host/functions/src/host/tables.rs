@@ -10,7 +10,7 @@ use aspen_core::function::GuestFault;
 use aspen_core::ids::ShardId;
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::{KEY_BYTES_MAX, SCAN_ENTRIES_MAX, VALUE_BYTES_MAX};
-use aspen_core::placement::descriptor_key;
+use aspen_core::placement::{copy_shard, copy_tag, descriptor_key};
 use aspen_tables::TableErrorKind;
 use aspen_tables::descriptor::{Descriptor, unregistered};
 use aspen_tables::guest::{self, Operation};
@@ -181,6 +181,11 @@ impl Store for Access<'_> {
 
     fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), CallStop> {
         self.fuel.charge(HOST_CALL_FUEL, key.len() + value.map_or(0, <[u8]>::len))?;
+        // Only a coordinator can write the other copies of a replicated table.
+        let CallData { shard, router, .. } = &*self.call;
+        if shard.is_some() && router.only().is_none() && copy_shard(router, key).is_some() {
+            return Err(CallStop::WrongPath);
+        }
         let key = self.call.key(key)?;
         let (view, overlay) = self.call.parts();
         match value.map(Value::new) {
@@ -211,6 +216,10 @@ impl CallStore for Access<'_> {
         let table = self.read_descriptor(self.shard(key))?;
         // This runs once per row.
         self.fuel.charge(TABLE_FIELD_FUEL * table.fields.len() as u64, 0).map(|()| table)
+    }
+
+    fn copy_tag(&self) -> &'static str {
+        copy_tag(self.call.home)
     }
 
     fn charge(&mut self, values: usize) -> Result<(), CallStop> {
