@@ -117,10 +117,11 @@ bench: guest-toolchain
 	python3 benches/suite run $(if $(BASE),--base $(BASE)) $(ARGS)
 
 ##   bench-tpcc   compare with PostgreSQL on examples/tpcc, and write docs/tpcc.md
-bench-tpcc: guest-toolchain
+##   bench-transfers  the same for cross-shard transfers, and docs/transfers.md
+bench-tpcc bench-transfers: guest-toolchain
 	cargo build --release --locked --workspace --bin aspen --bin aspen-load
-	python3 benches/suite tpcc --aspen target/release/aspen --load target/release/aspen-load \
-		--build "commit $$(release/commit), release profile" $(ARGS)
+	python3 benches/suite $(@:bench-%=%) --aspen target/release/aspen \
+		--load target/release/aspen-load --build "commit $$(release/commit), release profile" $(ARGS)
 
 ##
 ## Release artifacts and published results (LTO and PGO; PGO=0 halves the build time):

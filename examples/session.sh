@@ -9,8 +9,6 @@ ASPEN=${ASPEN:-aspen}
 directory=$(cd "$(dirname "$0")" && pwd)
 name=$(basename "$directory")
 tag="run-$(date +%s)-$$"
-# An example whose functions declare their routing clears this.
-needs_key=yes
 
 component=$(mktemp)
 trap 'rm -f "$component"' EXIT
@@ -40,13 +38,13 @@ fail() {
     compare fault "aspen: the function failed: $cause" "$@"
 }
 
-# compare CODE TEXT FUNCTION ARGUMENT...: calls on the shard of this run's tag.
+# compare CODE TEXT FUNCTION ARGUMENT...: calls the function and checks its output.
 compare() {
     wanted="exit code $1: $2"
     shift 2
     printf '%s\n' "$name $*"
     code=0
-    text=$("$ASPEN" call "$name" "$@" ${needs_key:+--key "{$tag}"} 2>&1) || code=$?
+    text=$("$ASPEN" call "$name" "$@" 2>&1) || code=$?
     printf '    %s\n' "$text"
     case "$wanted" in *"code fault"*) [ "$code" = 0 ] || code=fault ;; esac
     result="exit code $code: $(printf '%s' "$text" | sed -E 's/\b1[0-9]{12}\b/TIME/g')"

@@ -125,7 +125,7 @@ async fn prepare(
             for number in (start..options.keys).step_by(PRELOAD_IN_FLIGHT) {
                 if let Operation::Transfer | Operation::Query = operation {
                     let args = [account(number), Val::U64(OPENING_BALANCE)];
-                    client.call("bank", "open", "account", &args).await?;
+                    client.call("bank", "open", workload::account_key(number), &args).await?;
                 } else {
                     client.put(key(number), value(number)).await?;
                 }

@@ -18,10 +18,11 @@ use crate::workload::{Failure, Options};
 
 type Scenario = fn(Options) -> Result<(), Failure>;
 
-const ALL: [(&str, Scenario, &str); 9] = [
+const ALL: [(&str, Scenario, &str); 10] = [
     ("attacks", |_| attacks::measure(), "CPU time per unit of fuel for hostile functions"),
     ("backup", backup::measure, "backup and restore of 1 GB, and their effect on clients"),
     ("call", |_| call::measure(), "the cost of applying one call"),
+    ("declaration", shards::declaration, "a cross-shard function that stays on one shard"),
     ("failover", |_| failover::measure(), "downtime after a leader is killed"),
     ("migration", |_| migration::measure(), "pauses while a million rows migrate under load"),
     ("shards", shards::measure, "the cost of sharding and of cross-shard transactions"),

@@ -10,7 +10,9 @@ use tempfile::TempDir;
 use tokio_real::runtime::{Builder, Runtime};
 
 use crate::usage::Usage;
-use crate::workload::{Failure, Load, Operation, Options, Store, check_value, key, value};
+use crate::workload::{
+    Failure, Load, Operation, Options, Store, account_key, check_value, key, value,
+};
 
 /// Dropping it kills the nodes and deletes their data.
 pub struct Site {
@@ -87,12 +89,12 @@ impl Store for Client {
             }
             Operation::Transfer => {
                 let args = [account(number), account(to), Val::U64(1)];
-                self.call("bank", "transfer", "account", &args).await?;
+                self.call("bank", "transfer", account_key(number), &args).await?;
             }
             Operation::Query => {
                 let args = [account(number)];
                 let at = Default::default();
-                Box::pin(self.query("bank", "balance", "account", &args, at)).await?;
+                Box::pin(self.query("bank", "balance", account_key(number), &args, at)).await?;
             }
         }
         Ok(true)

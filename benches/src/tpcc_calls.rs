@@ -29,10 +29,9 @@ impl Database for Client {
             Input::OrderStatus { .. } | Input::StockLevel { .. } => {
                 self.query("tpcc", it.name, key, &args, ReadAt::Latest).await.map(drop)
             }
-            _ if it.name.starts_with("remote") => {
-                self.call_cross_shard("tpcc", it.name, key, &args).await.map(drop)
+            _ => {
+                self.call("tpcc", it.name.trim_start_matches("remote-"), key, &args).await.map(drop)
             }
-            _ => self.call("tpcc", it.name, key, &args).await.map(drop),
         };
         match reply {
             Err(error) if error.kind() == ErrorKind::FunctionError => Ok(false),

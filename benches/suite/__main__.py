@@ -18,9 +18,10 @@ import revisions
 import scale
 import tpcc
 import train
+import transfers
 from system import ROOT, Failure, describe, log
 
-BENCHMARKS = {"peers": peers, "scale": scale, "tpcc": tpcc}
+BENCHMARKS = {"peers": peers, "scale": scale, "tpcc": tpcc, "transfers": transfers}
 
 
 def parse():
@@ -70,10 +71,18 @@ def parse():
         ("--seconds", positive(float), 30, "duration of a run"),
         ("--warehouses", positive(int), 4, "number of warehouses"),
         ("--percent", positive(int), 100, "share of the specified customers and items"),
-        ("--mix", str, "local", "standard, or local for no remote transactions"),
+        ("--mix", str, "standard", "standard, or local for no remote transactions"),
         ("--replicas", positive(int), 1, "number of nodes of each store"),
         ("--shards", positive(int), 8, "number of shards"),
     ).add_argument("--kill", action="store_true", help="add a run in which a leader is killed")
+    command(
+        "transfers", "compare Aspen with PostgreSQL on transfers between any two accounts",
+        *common, *rounds, *comparison,
+        ("--bank", path, None, "the component of examples/bank [default: build it]"),
+        ("--keys", positive(int), 10_000, "number of accounts"),
+        ("--replicas", positive(int), 3, "number of nodes of each store"),
+        ("--shards", positive(int), 8, "number of shards"),
+    )
     command(
         "run", "measure the working tree, or compare it with a revision", data, *rounds,
         ("--base", str, None, "the Git revision to compare with"),

@@ -38,3 +38,4 @@ trap 'rm -f "$core"' EXIT
     "$directory/bank.c" "$directory/freestanding.c" "$directory/bindings/bank.c" "$directory/bindings/bank_component_type.o" \
     -o "$core"
 "${ASPEN:-aspen}" build "$core" --output "${1:-$directory/bank.wasm}" >&2
+"$directory/../declare-routing.sh" "$directory/wit/bank.wit" "${1:-$directory/bank.wasm}"

@@ -10,3 +10,4 @@ if [ ! -f "$directory/node_modules/.package-lock.json" ]; then
 fi
 [ "${1:-}" != --install ] || exit 0
 node "$directory/build.js" "$@"
+"$directory/../declare-routing.sh" "$directory/wit/bank.wit" "${1:-$directory/bank.wasm}"

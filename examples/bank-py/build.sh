@@ -21,3 +21,4 @@ cp "$directory/../../wit/aspen.wit" "$wit/deps/aspen-function/"
 cd "$directory"
 "$directory/.venv/bin/componentize-py" --wit-path "$wit" --world bank \
     componentize --stub-wasi bank --output "$output" >&2
+"$directory/../declare-routing.sh" "$directory/wit/bank.wit" "$output"

@@ -1,7 +1,6 @@
 #!/bin/sh
 # Ranks four players, two of whom are tied. See ../session.sh.
 . "$(dirname "$0")/../session.sh"
-needs_key=
 
 expect '{player: "ada", score: 300, rank: 1}' submit "$tag" ada 300
 expect '{player: "ben", score: 70000, rank: 1}' submit "$tag" ben 70000

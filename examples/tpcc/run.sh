@@ -2,7 +2,6 @@
 # Loads a small warehouse, runs each transaction and checks the consistency conditions. Requires
 # Python 3, and a cluster without this example's tables.
 . "$(dirname "$0")/../session.sh"
-needs_key=
 
 files=$(mktemp -d)
 trap 'rm -rf "$component" "$files"' EXIT
@@ -13,10 +12,10 @@ for table in $tables; do
 done
 
 "$ASPEN" call tpcc new-order 1 1 7 '[{item: 5, supplier: 1, quantity: 3}]'
-"$ASPEN" call tpcc remote-new-order 1 1 7 '[{item: 5, supplier: 2, quantity: 3}]'
+"$ASPEN" call tpcc new-order 1 1 7 '[{item: 5, supplier: 2, quantity: 3}]'
 refuse 'no such item' new-order 1 1 7 '[{item: 0, supplier: 1, quantity: 3}]'
 "$ASPEN" call tpcc payment 1 1 '{warehouse: 1, district: 1, who: last("BARBARBAR")}' 19.99
-"$ASPEN" call tpcc remote-payment 1 1 '{warehouse: 2, district: 3, who: id(7)}' 0.01
+"$ASPEN" call tpcc payment 1 1 '{warehouse: 2, district: 3, who: id(7)}' 0.01
 "$ASPEN" call tpcc order-status 1 1 'id(7)'
 expect '[22, 22, 22, 22, 22, 22, 22, 22, 22, 22]' delivery 1 4
 expect 0 stock-level 1 1 10

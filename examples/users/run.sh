@@ -1,7 +1,6 @@
 #!/bin/sh
 # Adds three users and looks them up by email address and city. See ../session.sh.
 . "$(dirname "$0")/../session.sh"
-needs_key=
 
 expect 1 add "$tag" '{name: "Ada", email: "ada@example.org", city: "London"}'
 expect 2 add "$tag" '{name: "Ben", email: "ben@example.org", city: "London"}'

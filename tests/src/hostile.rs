@@ -16,6 +16,7 @@ use aspen_core::ids::*;
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::{ShardRouter, tag_hash};
 use aspen_core::state::{FirstRun, NewTimer, QuotaLimit, Retention, TimerFilter, TimerId};
+use aspen_core::transaction::{Claim, Fingerprint};
 use aspen_core::transaction::{
     Expectation, Expiry, Operation, OperationResult, Read, Transact, WriteOp,
 };

@@ -6,10 +6,11 @@
 use std::time::{Duration, Instant};
 
 use aspen_client::{Client, Val};
+use aspen_core::function::ROUTING_SECTION;
 use futures::future::try_join_all;
 
-use crate::scenarios::results::{report, report_load};
-use crate::site::Site;
+use crate::scenarios::results::{median, report, report_load};
+use crate::site::{Site, example};
 use crate::workload::{Failure, OPENING_BALANCE, Operation, Options, Store, key, value};
 
 /// Number of account pairs. Both accounts in a pair have the same tag.
@@ -21,7 +22,7 @@ pub fn measure(options: Options) -> Result<(), Failure> {
         ("put", Work::Put),
         ("transaction with one tag", Work::OneTag),
         ("transaction with two tags", Work::TwoTags),
-        ("call of a transfer", Work::Call),
+        ("call of a transfer", Work::Call("bank")),
     ] {
         // Batching amortizes cost, and 1,024 gives sixteen shards the batches that 64 gives one.
         for in_flight in [1, 64, 1024] {
@@ -40,13 +41,32 @@ pub fn measure(options: Options) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Compares transfers within a tag with and without the bank's `@cross-shard`, in turns.
+pub fn declaration(options: Options) -> Result<(), Failure> {
+    let site = start(8)?;
+    let mut plain = example("bank")?;
+    let name =
+        plain.windows(ROUTING_SECTION.len()).rposition(|it| it == ROUTING_SECTION.as_bytes());
+    plain[name.ok_or("the bank declares no routing")?] = b'-';
+    site.runtime.block_on(site.client.functions().upload("plain", plain))?;
+    let rate = |alias| {
+        let worker = Worker(site.client.clone(), Work::Call(alias));
+        site.run(worker, Operation::Transfer, Options { keys: PAIRS, ..options })
+            .map(|it| it.rate())
+    };
+    let ratios = (0..5).map(|_| Ok(rate("bank")? / rate("plain")?));
+    let ratios = ratios.collect::<Result<_, Failure>>()?;
+    report("throughput of a cross-shard function on one shard", median(ratios), "of a plain one");
+    Ok(())
+}
+
 #[derive(Clone, Copy)]
 enum Work {
     Put,
     OneTag,
     /// Almost always cross-shard with sixteen shards.
     TwoTags,
-    Call,
+    Call(&'static str),
 }
 
 #[derive(Clone)]
@@ -61,9 +81,9 @@ impl Store for Worker {
             Work::Put => _ = client.put(key(tag), value(tag)).await?,
             Work::OneTag => _ = write(second).await?,
             Work::TwoTags => _ = write(pair(other)[1].clone()).await?,
-            Work::Call => {
+            Work::Call(alias) => {
                 let args = [first.clone().into(), second.into(), Val::U64(1)];
-                client.call("bank", "transfer", &first, &args).await?;
+                client.call(alias, "transfer", &first, &args).await?;
             }
         }
         Ok(true)

@@ -1,9 +1,9 @@
 //! A bank: the classic database example, also used by the benchmarks.
 //!
 //! Guarantees that the sum of all balances changes only when an account is opened. The key
-//! `account/NAME` stores the balance in cents as 8 little-endian bytes. In a sharded cluster, both
-//! accounts in a transfer must be on the same shard: give them a common tag, as in `{berlin}/ada`
-//! and `{berlin}/ben`, and route the call by either key.
+//! `account/NAME` stores the balance in cents as 8 little-endian bytes. A transfer works between any
+//! two accounts. It is fastest if they share a tag, as `{berlin}/ada` and `{berlin}/ben` do, and
+//! the call is routed by either key.
 
 use aspen_guest::store;
 

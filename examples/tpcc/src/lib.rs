@@ -70,7 +70,7 @@ pub mod tpcc {
     }
 
     /// Enters an order. An unknown item rolls it back.
-    #[export(tag = warehouse)]
+    #[export(tag = warehouse, cross_shard)]
     pub fn new_order(
         warehouse: u32,
         district: u32,
@@ -102,19 +102,8 @@ pub mod tpcc {
         Ok(Placed { order: order.id, last: buyer.last, credit: buyer.credit, total, lines })
     }
 
-    /// Enters an order with lines that other warehouses supply.
-    #[export(tag = warehouse, cross_shard)]
-    pub fn remote_new_order(
-        warehouse: u32,
-        district: u32,
-        customer: u32,
-        lines: Vec<Line>,
-    ) -> Result<Placed, String> {
-        new_order(warehouse, district, customer, lines)
-    }
-
     /// Records a payment.
-    #[export(tag = warehouse)]
+    #[export(tag = warehouse, cross_shard)]
     pub fn payment(
         warehouse: u32,
         district: u32,
@@ -156,17 +145,6 @@ pub mod tpcc {
         screen.extend([payer.first, payer.middle, payer.last, payer.street_1, payer.street_2]);
         screen.extend([payer.city, payer.state, payer.zip, payer.phone, payer.credit, payer.data]);
         Ok(Paid { customer: payer.id, balance: payer.balance, screen })
-    }
-
-    /// Records a payment by a customer of another warehouse.
-    #[export(tag = warehouse, cross_shard)]
-    pub fn remote_payment(
-        warehouse: u32,
-        district: u32,
-        payer: Payer,
-        amount: Decimal,
-    ) -> Result<Paid, String> {
-        payment(warehouse, district, payer, amount)
     }
 
     /// Returns a customer's latest order.

@@ -46,7 +46,7 @@ fn each_change_records_its_cause() {
     let txn =
         TxnId { started: Timestamp::new(shard.clock), coordinator: ShardId::new(0), nonce: 1 };
     let part = Transact::writes([set("a", "2")]);
-    shard.entry(None, Command::Prepare(Prepare { txn, part, owner: Default::default() }));
+    shard.entry(None, Command::Prepare(Prepare::of(txn, Default::default(), part)));
 
     let (caller, function) = (Caller::LOCAL, "append".to_string());
     let found: Vec<_> =

@@ -50,7 +50,7 @@ fn filled() -> Shard {
     let first = FirstRun::After(9_000);
     shard.entry(None, Command::SetTimer(NewTimer { call, first, every_ms: None }));
     let part = Transact { then: vec![Operation::Write(set("e", "5"))], ..Transact::default() };
-    shard.entry(None, Command::Prepare(Prepare { txn, part, owner: Default::default() }));
+    shard.entry(None, Command::Prepare(Prepare::of(txn, Default::default(), part)));
     shard
 }
 

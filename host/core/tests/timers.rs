@@ -47,7 +47,7 @@ fn prepare(shard: &mut Shard, timer: NewTimer) -> Outcome {
     let (started, owner) = (Timestamp::new(shard.clock), Owner::of(&name("eve")));
     let txn = TxnId { started, coordinator: ShardId::new(0), nonce: 1 };
     let part = Transact::writes([Timer::new(timer, Caller::LOCAL, started).unwrap().to_write()]);
-    shard.entry(None, Command::Prepare(Prepare { txn, part, owner }))
+    shard.entry(None, Command::Prepare(Prepare::of(txn, owner, part)))
 }
 
 impl Shard {

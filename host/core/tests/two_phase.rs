@@ -23,7 +23,7 @@ use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{ResidentChanges, State};
 use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
-use aspen_core::two_phase::{Branch, CommitReply, Decide, Decision, Finish, Prepare};
+use aspen_core::two_phase::{Branch, Decide, Decision, Finish, PartVote, Prepare};
 use cross_shard::{Attempt, SHARDS, World, key, router, set, transact, txn};
 
 /// The faults that may still be injected.
@@ -135,7 +135,7 @@ fn check_times(attempt: &Attempt, keys: &[Key]) {
         let all: Vec<&ChangeSet> = changes(&late.world, shard, Revision::default()).collect();
         assert!(all.is_sorted_by_key(|set| set.time), "there is one key");
         for set in all {
-            let Cause::CrossShard { txn } = set.cause else { continue };
+            let Cause::CrossShard { txn, .. } = set.cause else { continue };
             times.insert(set.time);
             let is_to_come = set.revision > model.header().revision;
             assert!(!is_to_come || set.time >= passed || prepared.prepared(&txn).is_some());
@@ -164,11 +164,19 @@ fn txn_cross_shard_has_one_timestamp_and_later_writes_never_precede_it() {
 }
 
 fn prepare(world: &mut World, shard: u16, nonce: u64, part: Transact) -> Outcome {
-    world.one(shard, Command::Prepare(Prepare { txn: txn(nonce), part, owner: Default::default() }))
+    let outcome =
+        world.one(shard, Command::Prepare(Prepare::of(txn(nonce), Default::default(), part)));
+    let Outcome::Prepared(vote) = &outcome else { return outcome };
+    match vote.parts[0].clone() {
+        PartVote::Yes { .. } => outcome,
+        PartVote::Locked(by, _) => Outcome::Refused(Refusal::Locked { by }),
+        PartVote::Refused(refusal) => Outcome::Refused(refusal),
+        other => panic!("{other:?}"),
+    }
 }
 
 fn finish(world: &mut World, shard: u16, nonce: u64, branch: Option<Branch>) -> Outcome {
-    let finish = Finish { txn: txn(nonce), prepare_id: None, branch, time: None };
+    let finish = Finish { txn: txn(nonce), prepare_id: None, branches: vec![branch], time: None };
     world.one(shard, Command::Finish(finish))
 }
 
@@ -328,17 +336,15 @@ fn txn_cross_shard_rejects_unsupported_requests() {
     let many = ShardRouter::new(256).unwrap();
     let keys = (0..200).map(|n| Key::try_from(format!("k{n}").as_str()).unwrap());
     let wide = transact(vec![], keys.map(|key| set(&key, "1")).collect());
-    let refusal = Split::new(&many, &wide).unwrap_err();
-    assert!(refusal.to_string().ends_with("shards; the limit is 16"), "{refusal}");
+    assert!(Split::new(&many, &wide).unwrap().shards().count() > 100);
 }
 
 #[test]
 fn txn_finished_or_expired_attempt_is_not_prepared_again() {
     let mut world = World::new();
     let part = || transact(vec![], vec![set(&key(0, "a"), "1")]);
-    let abort =
-        Decide { txn: txn(1), decision: Decision::Abort, response: CommitReply::Results(vec![]) };
-    let decided = Outcome::Decided(Decision::Abort);
+    let abort = Decide { txn: txn(1), decision: Decision::Abort, replies: vec![] };
+    let decided = Outcome::Decided(Decision::Abort, vec![]);
     assert_eq!(world.one(0, Command::Decide(abort.clone())), decided);
     let over = Outcome::Refused(Refusal::AttemptOver);
     assert_eq!(prepare(&mut world, 0, 1, part()), over);
@@ -346,8 +352,8 @@ fn txn_finished_or_expired_attempt_is_not_prepared_again() {
     assert_eq!(prepare(&mut world, 0, 1, part()), over, "by its age, for nothing is remembered");
     assert_eq!(world.models[0].resident().locks.all_decided().count(), 0);
     let time = Timestamp::default();
-    let commit = Decision::Commit { branch: Branch::Then, prepare_ids: vec![], time };
-    let commit = Decide { txn: txn(1), decision: commit, response: CommitReply::Results(vec![]) };
+    let commit = Decision::Commit { branches: vec![Some(Branch::Then)], prepare_ids: vec![], time };
+    let commit = Decide { txn: txn(1), decision: commit, replies: vec![] };
     assert_eq!(world.one(0, Command::Decide(commit)), over);
 }
 
@@ -360,8 +366,7 @@ fn txn_locks_round_trip_through_storage() {
     let part =
         transact(vec![Read::key(key(0, "r"), Expectation::Absent)], vec![set(&key(0, "a"), "1")]);
     prepare(&mut world, 0, 1, part);
-    let abort =
-        Decide { txn: txn(2), decision: Decision::Abort, response: CommitReply::Results(vec![]) };
+    let abort = Decide { txn: txn(2), decision: Decision::Abort, replies: vec![] };
     world.one(0, Command::Decide(abort));
     let mut restored = aspen_core::two_phase::Locks::default();
     for change in changes(&mut world).locks {

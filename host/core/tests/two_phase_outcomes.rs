@@ -17,7 +17,7 @@ use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, Name, RequestId, Sessio
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Expectation, Read, WriteOp};
-use aspen_core::two_phase::{CommitReply, FunctionRun};
+use aspen_core::two_phase::FunctionRun;
 use bytes::Bytes;
 use cross_shard::{Attempt, World, key, set, transact};
 
@@ -117,7 +117,7 @@ fn txn_cross_shard_call_commits_only_for_the_intended_component() {
         let (named, key, function) = (named.clone(), a.clone(), "f".into());
         let (fuel, writes, log, micros) = (Fuel::new(9), 2, vec![], 1);
         let ran = FunctionRun { named, key, component, function, end, fuel, writes, log, micros };
-        Some(CommitReply::Function(Box::new(ran)))
+        Some(Box::new(ran))
     };
     for (named, change, is_another) in component_changes() {
         // `after` counts delivered messages: none, one vote, both votes, the decision.

@@ -287,9 +287,8 @@ fn functions_key_on_another_shard_faults() {
     let mut shard = Shard::new();
     shard.router = routers.find(apart).unwrap();
     shard.shard = shard.router.shard(b"else");
-    let key = Key::try_from("elsewhere").unwrap();
-    let fault = GuestFault::WrongShard { shard: shard.router.shard(b"elsewhere"), key };
-    assert_fault(&shard.run(&with_store(body)), fault);
+    let result = shard.run(&with_store(body));
+    assert!(result.is_on_wrong_path() && result.writes.is_empty(), "{result:?}");
 }
 
 #[test]

@@ -307,14 +307,8 @@ async fn leader_checks_the_layout_that_a_peer_names() {
     let node = store.node().local();
     let current = LayoutId::FIRST;
     let other = LayoutId::new(1);
-    let consistency = Default::default();
     for read in [
-        LeaderRequest::Read(Request::Get {
-            shard: SHARD,
-            keys: vec![],
-            reads: vec![],
-            consistency,
-        }),
+        LeaderRequest::Fetch(aspen_core::cross_shard::Fetch::Keys(vec![])),
         LeaderRequest::Snapshot(SnapshotStep::Begin),
         LeaderRequest::ChangedKeys { after: Default::default(), wait: false },
     ] {

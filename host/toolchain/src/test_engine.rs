@@ -5,22 +5,19 @@
 //! tags always faults, even if they would map to the same shard. The protocol is in
 //! `docs/design/aspen-test.md`. Out of scope: replication, leases, quotas and key scopes.
 
-use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::{OnceCell, RefCell};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 
 use aspen_client::wave;
 use aspen_core::function::{
-    CallEnd, CallInput, CallResult, FunctionSignature, Functions, GuestFault, Manifest, Type,
+    CallEnd, CallInput, CallResult, FunctionSignature, Functions, Manifest, Type,
 };
 use aspen_core::ids::{
     Caller, CallerPrincipal, Fuel, LeaseId, Name, ProfileId, Revision, ShardId, Timestamp, Version,
 };
 use aspen_core::key::{Key, KeyRange, Value, escape};
-use aspen_core::limits::{READ_BYTES_MAX, TXN_OPS_MAX};
 use aspen_core::placement::{ShardRouter, descriptor_key, is_shared_key, range_tag, tag};
-use aspen_core::refusal::Refusal;
 use aspen_core::state::{Model, State, TimerId};
 use aspen_core::sync::Mutex;
 use aspen_core::transaction::WriteOp;

@@ -60,7 +60,7 @@ fn cause(cause: &Cause) -> String {
             format!("timer {name}, which calls {function}")
         }
         Cause::Expiry => "lease expiration".into(),
-        Cause::CrossShard { txn } => format!("{txn} across shards"),
+        Cause::CrossShard { txn, .. } => format!("{txn} across shards"),
     }
 }
 

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use aspen::txn_text::parse;
 use aspen_core::codec::decode;
-use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event, Split};
+use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event, Group, Member, Split};
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{RequestId, ShardId, Timestamp, TxnId};
+use aspen_core::ids::{Caller, Owner, RequestId, ShardId, Timestamp, TxnId};
 use aspen_core::state::State;
 use aspen_core::transaction::Transact;
-use aspen_core::two_phase::{CommitReply, Decide, Decision, Finish};
+use aspen_core::two_phase::{Decide, Finish, Requester};
 
 use crate::script::print::{print, print_decision, print_response};
 use crate::script::words::{first_word, numbered};
@@ -73,7 +73,12 @@ impl Attempts {
         let txn = TxnId { started: Timestamp::new(world.clock), coordinator, nonce };
         world.name(&txn.to_string(), name);
         let split = Split::new(&world.router(), &transact).expect("begin has tried it");
-        let coordinator = Coordinator::new(txn, split.with(txn.coordinator), None);
+        let mut group = Group::default();
+        group.push(Member::new(
+            Requester { caller: Caller::LOCAL, request: Some(request), claim: None },
+            split,
+        ));
+        let coordinator = Coordinator::new(txn, Owner::ADMIN, group);
         let in_flight = coordinator.begin();
         let lines = vec![format!("{name} sends {}", listed(&in_flight))];
         let coordinator = Some(coordinator);
@@ -134,17 +139,14 @@ impl Attempt {
     /// Delivers a message to its shard and the result to the coordinator.
     fn deliver(&mut self, world: &mut World, name: &str, action: Action) -> Vec<String> {
         let home = self.txn.coordinator;
-        let (shard, request, command) = match &action {
-            Action::Prepare(shard, prepare) => {
-                let request = (*shard == home).then_some(self.request);
-                (*shard, request, Command::Prepare(prepare.clone()))
-            }
-            Action::Decide(decide) => (home, Some(self.request), Command::Decide(decide.clone())),
-            Action::Finish(shard, finish) => (*shard, None, Command::Finish(finish.clone())),
-            Action::Forget => (home, None, Command::Forget(vec![self.txn])),
+        let (shard, command) = match action.clone() {
+            Action::Prepare(shard, prepare) => (shard, Command::Prepare(prepare)),
+            Action::Decide(decide) => (home, Command::Decide(decide)),
+            Action::Finish(shard, finish) => (shard, Command::Finish(finish)),
+            Action::Forget => (home, Command::Forget(vec![self.txn])),
             Action::Reply(_) => panic!("a reply is no message to a shard"),
         };
-        let bytes = world.apply(shard, request, command);
+        let bytes = world.apply(shard, None, command);
         let outcome: Outcome = decode(&bytes).expect("apply encoded it");
         let lines = match &action {
             Action::Decide(_) => vec![decided(&outcome)],
@@ -153,10 +155,7 @@ impl Attempt {
         let mut lines: Vec<String> = lines.iter().map(|line| format!("{shard}: {line}")).collect();
         let event = match action {
             Action::Prepare(..) => Event::Voted(shard, bytes, world.model(shard).header().clock),
-            Action::Decide(_) => {
-                let decision = world.model(home).resident().locks.decision(&self.txn).cloned();
-                Event::Decided(Some((bytes, decision)))
-            }
+            Action::Decide(_) => Event::Decided(Some(bytes)),
             Action::Finish(..) => Event::Finished(shard),
             Action::Forget | Action::Reply(_) => return lines,
         };
@@ -182,7 +181,7 @@ impl Attempt {
             actions.partition(|action| matches!(action, Action::Reply(_)));
         for reply in replies {
             if let Action::Reply(reply) = reply {
-                lines.extend(self.responded(name, reply));
+                lines.extend(self.responded(name, reply[0].clone()));
             }
         }
         if !sent.is_empty() {
@@ -199,12 +198,13 @@ impl Attempt {
                 self.found = Some(bytes);
                 print_response(&self.transact, &outcome)
             }
-            CoordinatorReply::Locked(shard, by) => {
-                vec![format!("try again: {by} holds a lock on {shard}")]
+            CoordinatorReply::Locked(by, key) => {
+                vec![format!("try again: {by} holds a lock on {key}")]
             }
             CoordinatorReply::Unresponsive(shard) => {
                 vec![format!("try again: {shard} is unreachable")]
             }
+            CoordinatorReply::Stale | CoordinatorReply::Retry => vec!["try again".into()],
             CoordinatorReply::Unknown => {
                 vec!["unknown: the decision may have been recorded".into()]
             }
@@ -227,6 +227,9 @@ impl Attempt {
 fn decided(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Committed { revision, .. } => format!("committed at revision {}", revision.get()),
+        Outcome::Decided(_, all) if !all.is_empty() => {
+            decided(&decode(&all[0].1).expect("apply encoded it"))
+        }
         other => print(other).join("; "),
     }
 }
@@ -239,7 +242,7 @@ fn listed_one(action: &Action) -> String {
     match action {
         Action::Prepare(shard, _) => format!("prepare {shard}"),
         Action::Decide(decide) => format!("decide {}", decide.txn.coordinator),
-        Action::Finish(shard, Finish { branch: None, .. }) => format!("abort {shard}"),
+        Action::Finish(shard, Finish { time: None, .. }) => format!("abort {shard}"),
         Action::Finish(shard, _) => format!("finish {shard}"),
         Action::Forget => "forget".into(),
         Action::Reply(_) => "reply".into(),
@@ -255,15 +258,14 @@ pub fn sweep(world: &mut World) -> Vec<String> {
         let held: Vec<(TxnId, u64)> = held.map(|(txn, held)| (*txn, held.prepare_id)).collect();
         for (txn, prepare_id) in held {
             let home = txn.coordinator;
-            let response = CommitReply::Results(vec![]);
-            let abort = Decide { txn, decision: Decision::Abort, response };
+            let abort = Decide::abort(txn);
             let outcome = world.entry(home, None, Command::Decide(abort));
             lines.push(format!("{shard} asks {home} about {txn}: {}", decided(&outcome)));
-            let Outcome::Decided(decision) = outcome else { continue };
+            let Outcome::Decided(decision, _) = outcome else { continue };
             let finish = decision.finish(txn, shard, prepare_id);
-            let branch = finish.branch;
+            let commits = finish.time.is_some();
             let outcome = world.entry(shard, None, Command::Finish(finish));
-            let what = if branch.is_some() { "writes and unlocks" } else { "unlocks" };
+            let what = if commits { "writes and unlocks" } else { "unlocks" };
             lines.push(format!("{shard} {what}: {}", decided(&outcome)));
         }
     }

@@ -2,8 +2,9 @@
 
 use aspen::txn_print::{print_outcome, print_results};
 use aspen_core::entry::Outcome;
+use aspen_core::refusal::Refusal;
 use aspen_core::transaction::Transact;
-use aspen_core::two_phase::{Branch, Decision, Vote};
+use aspen_core::two_phase::{Branch, Decision, PartVote, Vote};
 
 /// Formats an outcome as one line, or several lines for a conflict.
 pub fn print(outcome: &Outcome) -> Vec<String> {
@@ -12,8 +13,8 @@ pub fn print(outcome: &Outcome) -> Vec<String> {
         Outcome::Refused(refusal) => format!("refused: {refusal}"),
         Outcome::Ticked => "nothing is due".into(),
         Outcome::Retained => "retained".into(),
-        Outcome::Prepared(vote) => print_vote(vote),
-        Outcome::Decided(decision) => print_decision(decision),
+        Outcome::Prepared(vote) => return print_vote(vote),
+        Outcome::Decided(decision, _) => print_decision(decision),
         Outcome::Finished => "finished".into(),
         Outcome::Uploaded { .. } => "uploaded".into(),
         Outcome::AliasSet => "alias set".into(),
@@ -32,17 +33,28 @@ pub fn print(outcome: &Outcome) -> Vec<String> {
     vec![line]
 }
 
-fn print_vote(vote: &Vote) -> String {
-    let reads = if vote.reads_hold { "" } else { ", reads do not hold" };
-    format!("votes yes, prepare {}{reads}", vote.prepare_id)
+fn print_vote(vote: &Vote) -> Vec<String> {
+    let print_part = |part: &PartVote| match part.clone() {
+        PartVote::Yes { reads_hold, .. } => {
+            let reads = if reads_hold { "" } else { ", reads do not hold" };
+            vec![format!("votes yes, prepare {}{reads}", vote.prepare_id)]
+        }
+        PartVote::Conflict { revision, conflicts } => {
+            print(&Outcome::Conflict { revision, conflicts })
+        }
+        PartVote::Locked(by, _) => print(&Outcome::Refused(Refusal::Locked { by })),
+        PartVote::Refused(refusal) => print(&Outcome::Refused(refusal)),
+        PartVote::Stale | PartVote::Deferred => vec!["votes no".into()],
+    };
+    vote.parts.iter().flat_map(print_part).collect()
 }
 
 /// Formats a decision, including the chosen branch and the prepares that it commits.
 pub fn print_decision(decision: &Decision) -> String {
-    let Decision::Commit { branch, prepare_ids, time } = decision else {
+    let Decision::Commit { branches, prepare_ids, time } = decision else {
         return "decided: abort".into();
     };
-    let branch = match branch {
+    let branch = match branches[0].expect("the only member commits") {
         Branch::Then => "then",
         Branch::Otherwise => "else",
     };

@@ -98,7 +98,7 @@ async fn cluster_watch_of_all_shards_identifies_related_changes() {
     while reported.len() < keys.len() {
         let set = take(&mut watch, 1).await.remove(0);
         assert!(shards.insert(set.shard), "one change set for each shard");
-        let Cause::CrossShard { txn } = set.cause else { panic!("{set:?}") };
+        let Cause::CrossShard { txn, .. } = set.cause else { panic!("{set:?}") };
         txns.insert(txn.to_string());
         reported.extend(set.changes.into_iter().map(|change| change.key.to_string()));
     }

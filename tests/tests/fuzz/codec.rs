@@ -28,7 +28,7 @@ use aspen_core::transaction::{
     Relation, Transact, WriteOp,
 };
 use aspen_core::two_phase::{
-    Branch, CommitReply, Decide, Decision, Finish, FunctionRun, Prepare, Vote,
+    Branch, CommitReply, Decide, Decision, Finish, FunctionRun, PartVote, Prepare, Requester, Vote,
 };
 use aspen_core::val::{Val, decode_vals, encode_vals};
 use aspen_core::view::{Alias, Canary, Record};
@@ -107,7 +107,7 @@ fn commands() -> Vec<Command> {
     let upload = Upload { name: Name::new("n").unwrap(), bytes: Bytes::from_static(b"wasm") };
     let txn = TxnId { started: Timestamp::new(300), coordinator: SHARD, nonce: 9 };
     let (prepare_ids, time) = (vec![(SHARD, 4)], Timestamp::new(300));
-    let decision = Decision::Commit { branch: Branch::Then, prepare_ids, time };
+    let decision = Decision::Commit { branches: vec![Some(Branch::Then)], prepare_ids, time };
     let later = Call { reads: vec![], ..call.clone() };
     let (first, every_ms) = (FirstRun::After(300), Some(3_000));
     let (name, component) = (|| Name::new("n").unwrap(), ComponentHash::new([7; 32]));
@@ -116,14 +116,17 @@ fn commands() -> Vec<Command> {
         Command::CancelTimer(timer().id()),
         Command::Retain(Retention { ms: 300, bytes: 1 << 30 }),
         Command::SwitchProfile(ProfileId::new(300)),
-        Command::Prepare(Prepare { txn, part: transact.clone(), owner: Default::default() }),
+        Command::Prepare(Prepare::of(txn, Default::default(), transact.clone())),
+        Command::Decide(Decide { txn, decision: decision.clone(), replies: vec![] }),
         Command::Decide(Decide {
             txn,
-            decision: decision.clone(),
-            response: CommitReply::Results(vec![]),
+            decision,
+            replies: vec![(
+                Requester { caller: Caller::LOCAL, request: None, claim: None },
+                ran_cross_shard(),
+            )],
         }),
-        Command::Decide(Decide { txn, decision, response: ran_cross_shard() }),
-        Command::Finish(Finish { txn, prepare_id: Some(4), branch: None, time: None }),
+        Command::Finish(Finish { txn, prepare_id: Some(4), branches: vec![None], time: None }),
         Command::Conclude(Box::new(Outcome::Refused(Refusal::AttemptOver))),
         Command::Forget(vec![txn, txn]),
         Command::OpenSession,
@@ -191,11 +194,9 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::ProfileSwitched { profile: ProfileId::new(300) },
         Outcome::Prepared(Vote {
             prepare_id: 4,
-            reads_hold: true,
-            then: vec![],
-            otherwise: vec![],
+            parts: vec![PartVote::Yes { reads_hold: true, then: vec![], otherwise: vec![] }],
         }),
-        Outcome::Decided(Decision::Abort),
+        Outcome::Decided(Decision::Abort, vec![]),
     ]
 }
 

@@ -138,11 +138,12 @@ async fn set(client: &Client, options: &Set) -> Result<(), Failure> {
     };
     let (component, args) = parse(client, RunMode::Call, component, function, args).await?;
     // A function without a declaration has no route, and accepts any name.
-    if let Ok(route) = client.route(&component, function, &args).await {
-        if tag(route.key.as_bytes()) != tag(name.as_bytes()) {
-            let message = format!("the name must have the call's tag, as in {}/timer", route.key);
-            return Err(Failure::usage(message));
-        }
+    if let Ok(route) = client.route(&component, function, &args).await
+        && !route.cross_shard
+        && tag(route.key.as_bytes()) != tag(name.as_bytes())
+    {
+        let message = format!("the name must have the call's tag, as in {}/timer", route.key);
+        return Err(Failure::usage(message));
     }
     let due = client.timers().set(&component, name, function, &args, first, *every).await?;
     let again = every.map(|every| format!(", then every {}", print_ms(millis(every))));

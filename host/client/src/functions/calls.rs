@@ -116,7 +116,7 @@ impl Client {
     pub(super) async fn propose_call(&self, call: Call) -> Result<CallReply, Error> {
         let shard = self.router().shard(call.key.as_bytes());
         let paths = &self.routes().paths;
-        let is_elsewhere = |read: &Read| read.shard(&self.router()).is_some_and(|it| it != shard);
+        let is_elsewhere = |read: &Read| read.shard(self.router()).is_some_and(|it| it != shard);
         let skips_apply = paths.predicts_crossing(&call) || call.reads.iter().any(is_elsewhere);
         let mut write = Request::Write { shard, request: None, command: Command::Call(call) };
         if skips_apply {

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use aspen_core::entry::Outcome;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::refusal::Refusal;
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::transaction::{BuildError, Expiry, Transact, WriteOp};
 use aspen_core::view::Page;

@@ -87,6 +87,13 @@ pub enum PartVote {
     Deferred,
 }
 
+impl Prepare {
+    /// Creates the prepare for a group of one transaction, which has no reservation.
+    pub fn of(txn: TxnId, owner: Owner, part: Transact) -> Self {
+        Self { txn, owner, priority: None, parts: vec![Part::new(Caller::LOCAL, part)] }
+    }
+}
+
 impl Part {
     /// Creates the part of a client's transaction that is the first in its group.
     pub fn new(caller: Caller, transact: Transact) -> Self {

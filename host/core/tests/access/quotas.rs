@@ -95,10 +95,7 @@ fn quota_reserves_space_for_a_prepared_transaction() {
     let prepare = |shard: &mut Shard, nonce, key| {
         let otherwise = Some(vec![set(key, "").into(), set(&format!("b{nonce}"), "").into()]);
         let part = Transact { otherwise, ..Transact::default() };
-        shard.entry(
-            None,
-            Command::Prepare(Prepare { txn: txn(nonce), part, owner: Default::default() }),
-        )
+        shard.entry(None, Command::Prepare(Prepare::of(txn(nonce), Default::default(), part)))
     };
     for branch in [None, Some(Branch::Otherwise)] {
         let shard = &mut Shard::new();
@@ -109,7 +106,12 @@ fn quota_reserves_space_for_a_prepared_transaction() {
         assert!(matches!(prepare(shard, 1, "a1"), Outcome::Prepared(_)), "a repeat");
         shard.entry(
             None,
-            Command::Finish(Finish { txn: txn(1), prepare_id: None, branch, time: None }),
+            Command::Finish(Finish {
+                txn: txn(1),
+                prepare_id: None,
+                branches: vec![branch],
+                time: None,
+            }),
         );
         assert_eq!(fits(shard, &[set("a3", "")]), branch.is_none());
         assert_eq!(used(shard, "a").0, 2);

@@ -22,12 +22,7 @@ fn redacted(permissions: &[&str], mut response: Response) -> Response {
 /// Returns one of each kind of response that can reveal the key `text`.
 fn naming(text: &str) -> Vec<Response> {
     let (keys, fuel, revision) = (|| text.parse().unwrap(), Fuel::new(1), Revision::new(1));
-    let faults = [
-        GuestFault::WrongShard { key: key(text), shard: SHARD },
-        GuestFault::OutOfScope { keys: keys() },
-        GuestFault::RangeSpansShards { keys: keys() },
-        GuestFault::OtherTag { keys: keys() },
-    ];
+    let faults = [GuestFault::OutOfScope { keys: keys() }, GuestFault::OtherTag { keys: keys() }];
     let (expected, actual) = (Expectation::Absent, Actual::of(None));
     let conflicts = vec![ConflictError { key: key(text), expected, actual, record: None }];
     let over =

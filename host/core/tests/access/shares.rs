@@ -96,11 +96,12 @@ fn tenant_is_limited_to_a_quarter_of_the_leases_even_across_shards() {
     let txn = |nonce| TxnId { started: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };
     let prepare = |nonce, text| {
         let part = Transact { then: vec![put(text, Expiry::After(9_000))], ..Transact::default() };
-        Command::Prepare(Prepare { txn: txn(nonce), part, owner })
+        Command::Prepare(Prepare::of(txn(nonce), owner, part))
     };
     assert!(matches!(shard.entry(None, prepare(1, "a")), Outcome::Prepared(_)));
     assert_eq!(shard.entry(None, prepare(2, "b")), over(Resource::Leases));
-    let finish = Finish { txn: txn(1), prepare_id: None, branch: Some(Branch::Then), time: None };
+    let finish =
+        Finish { txn: txn(1), prepare_id: None, branches: vec![Some(Branch::Then)], time: None };
     shard.entry(None, Command::Finish(finish));
     let one_more = vec![put("c", Expiry::After(9_000))];
     assert_eq!(operate(act(shard, "eve"), one_more), over(Resource::Leases));

@@ -4,15 +4,15 @@
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
-use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event, Split};
+use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event, Group, Member, Split};
 use aspen_core::entry::{Command, Entry, Outcome};
 use aspen_core::function::NoFunctions;
-use aspen_core::ids::{Caller, RequestId, SessionId, ShardId, Timestamp, TxnId, Version};
+use aspen_core::ids::{Caller, Owner, RequestId, SessionId, ShardId, Timestamp, TxnId, Version};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Operation, Read, Transact, WriteOp};
-use aspen_core::two_phase::{CommitReply, Decide, Decision};
+use aspen_core::two_phase::{Decide, Decision, FunctionRun, Requester};
 use aspen_core::view::View;
 use bytes::Bytes;
 
@@ -92,13 +92,8 @@ impl World {
             let held: Vec<_> =
                 locks.all_prepared().map(|(txn, held)| (*txn, held.prepare_id)).collect();
             for (txn, prepare_id) in held {
-                let decide = Decide {
-                    txn,
-                    decision: Decision::Abort,
-                    response: CommitReply::Results(vec![]),
-                };
-                let asked = self.one(txn.coordinator.get(), Command::Decide(decide));
-                let Outcome::Decided(decision) = asked else { panic!("{asked:?}") };
+                let asked = self.one(txn.coordinator.get(), Command::Decide(Decide::abort(txn)));
+                let Outcome::Decided(decision, _) = asked else { panic!("{asked:?}") };
                 let finish = decision.finish(txn, ShardId::new(shard), prepare_id);
                 self.one(shard, Command::Finish(finish));
             }
@@ -119,7 +114,9 @@ pub struct Attempt {
     pub coordinator: Option<Coordinator>,
     pub request: RequestId,
     pub in_flight: Vec<Action>,
+    /// The reply to the first member.
     pub reply: Option<CoordinatorReply>,
+    pub replies: Vec<CoordinatorReply>,
 }
 
 impl Attempt {
@@ -131,31 +128,40 @@ impl Attempt {
         world: World,
         nonce: u64,
         transact: &Transact,
-        response: Option<CommitReply>,
+        run: Option<Box<FunctionRun>>,
     ) -> Self {
         let split = Split::new(&router(), transact).unwrap();
-        let coordinator = Coordinator::new(txn(nonce), split, response);
-        let request = RequestId { session: SessionId::new(1), sequence: 1, acknowledged: 0 };
+        let mut group = Group::default();
+        group.push(Member { run, ..Member::new(requester(1), split) });
+        Self::of(world, Coordinator::new(txn(nonce), Owner::ADMIN, group))
+    }
+
+    pub fn of(world: World, coordinator: Coordinator) -> Self {
         let in_flight = coordinator.begin();
-        Self { world, coordinator: Some(coordinator), request, in_flight, reply: None }
+        let request = requester(1).request.unwrap();
+        Self {
+            world,
+            coordinator: Some(coordinator),
+            request,
+            in_flight,
+            reply: None,
+            replies: vec![],
+        }
     }
 
     /// Delivers a message and passes the result to the coordinator, which may send more.
     pub fn deliver(&mut self, action: Action) {
         let event = match action {
             Action::Prepare(shard, prepare) => {
-                let is_home = shard == prepare.txn.coordinator;
-                let request = is_home.then_some(self.request);
-                let outcome = self.world.apply(shard.get(), request, Command::Prepare(prepare));
+                let outcome = self.world.apply(shard.get(), None, Command::Prepare(prepare));
                 let time = self.world.models[usize::from(shard.get())].header().clock;
                 Event::Voted(shard, outcome, time)
             }
-            Action::Decide(decide) => {
-                let (home, txn) = (decide.txn.coordinator.get(), decide.txn);
-                let outcome = self.world.apply(home, Some(self.request), Command::Decide(decide));
-                let decision = self.world.models[0].resident().locks.decision(&txn).cloned();
-                Event::Decided(Some((outcome, decision)))
-            }
+            Action::Decide(decide) => Event::Decided(Some(self.world.apply(
+                decide.txn.coordinator.get(),
+                None,
+                Command::Decide(decide),
+            ))),
             Action::Finish(shard, finish) => {
                 self.world.one(shard.get(), Command::Finish(finish));
                 Event::Finished(shard)
@@ -175,7 +181,8 @@ impl Attempt {
             match action {
                 Action::Reply(reply) => {
                     assert!(self.reply.is_none(), "one reply");
-                    self.reply = Some(reply);
+                    self.reply = reply.first().cloned();
+                    self.replies = reply;
                 }
                 other => self.in_flight.push(other),
             }
@@ -192,4 +199,9 @@ impl Attempt {
 
 pub fn transact(reads: Vec<Read>, then: Vec<Operation>) -> Transact {
     Transact { reads, then, ..Transact::default() }
+}
+
+pub fn requester(sequence: u64) -> Requester {
+    let request = Some(RequestId { session: SessionId::new(1), sequence, acknowledged: 0 });
+    Requester { caller: Caller::LOCAL, request, claim: None }
 }

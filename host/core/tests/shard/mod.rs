@@ -19,6 +19,7 @@ use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{FirstRun, Model, NewTimer, State, Timer};
 use aspen_core::transaction::{Claim, Expectation, OperationResult, Read, Transact, WriteOp};
+use aspen_core::two_phase::PartVote;
 use aspen_core::val::encode_vals;
 use aspen_core::view::{HostError, Record, View};
 use bytes::Bytes;
@@ -130,7 +131,14 @@ impl Shard {
     }
 
     pub fn entry(&mut self, request: Option<RequestId>, command: Command) -> Outcome {
-        self.try_entry(request, command).unwrap()
+        let outcome = self.try_entry(request, command).unwrap();
+        // These tests prepare one transaction at a time, so report its refusal as the entry's.
+        if let Outcome::Prepared(vote) = &outcome
+            && let [PartVote::Refused(refusal)] = &vote.parts[..]
+        {
+            return Outcome::Refused(refusal.clone());
+        }
+        outcome
     }
 
     pub fn try_entry(

@@ -137,9 +137,6 @@ fn line(result: &CallResult) -> String {
     let mut line = match &result.end {
         CallEnd::Returned(bytes) => format!("returned {}", short(bytes)),
         CallEnd::Aborted(bytes) => format!("aborted {}", short(bytes)),
-        CallEnd::Faulted(GuestFault::WrongShard { key, shard }) => {
-            format!("faulted WrongShard {key} {shard}")
-        }
         CallEnd::Faulted(fault) => format!("faulted {fault:?}"),
         CallEnd::Refused(refusal) => format!("refused {refusal:?}"),
     };

@@ -116,7 +116,7 @@ impl Shard {
             component,
             function,
             args: &args,
-            key: b"k",
+            key: b"",
             shard: Some(self.shard),
             router: self.router,
             revision: Some(Revision::new(7)),

@@ -31,14 +31,6 @@ impl Replica {
         if time > last { self.clock.follow(last, time, allowance) } else { None }
     }
 
-    /// Returns [`Self::now`] and makes it a lower bound for later entries, even if the system clock
-    /// steps backward.
-    pub fn close_timestamp(&self) -> Timestamp {
-        let now = self.now();
-        self.clock.now(now);
-        now
-    }
-
     /// Encodes an entry for this node to propose now.
     pub fn encoded_entry(
         &self,
