@@ -21,12 +21,13 @@ def results_file(output, name):
 
 def generate(output):
     """Yields the name and text of each file that shows results."""
-    files = (results_file(output, name) for name in ("peers", "scale", "tpcc"))
-    peers, scale, tpcc = (json.loads(it.read_text()) if it.exists() else None for it in files)
+    files = (results_file(output, name) for name in ("peers", "scale", "tpcc", "transfers"))
+    peers, scale, tpcc, bank = (json.loads(it.read_text()) if it.exists() else None for it in files)
     yield section("README.md", readme(peers) if peers else [])
     yield section("docs/performance.md", performance(peers) if peers else [])
     yield section("docs/operations/sizing.md", sizing(scale) if scale else [])
     yield section("docs/tpcc.md", orders(tpcc) if tpcc else [])
+    yield section("docs/transfers.md", transfers(bank) if bank else [])
     if peers:
         yield f"docs/{CHART}", chart(peers)
 
@@ -72,6 +73,8 @@ def orders(results):
         row("terminals", lambda it: it["clients"][0]),
         typical("New-Order p50, ms", lambda run: run["functions"]["new-order"]["p50_ms"]),
         typical("New-Order p99, ms", lambda run: run["functions"]["new-order"]["p99_ms"]),
+        *(typical("remote New-Order p99, ms", lambda run: run["functions"][name]["p99_ms"])
+          for name in ["remote-new-order"] if results["mix"] == "standard"),
         row("bytes per row, with indexes", lambda it: it["bytes"] / it["rows"]),
         row("MB after loading", lambda it: it["bytes"] / 1e6),
     ]
@@ -79,6 +82,26 @@ def orders(results):
     setup = (
         "The {mix} mix on {warehouses} warehouses with {percent}% of the population; replicas: "
         "{replicas}, shards: {shards}. Medians of {rounds} runs of {seconds:g} s.")
+    return [setup.format(**results), table(["", *names, "ratio"], rows), provenance(results)]
+
+
+def transfers(results):
+    def row(name, value, pattern, kind="runs", count=None):
+        aspen, postgres = (
+            median([value(run) for run in it[kind] if run["pattern"] == pattern][:count])
+            for it in results["stores"])
+        return name, number(aspen), number(postgres), f"{aspen / postgres:.2f}"
+
+    rows = []
+    for it in ("uniform", "Zipf 1"):
+        rows.append(row(f"{it}: transfers per second", lambda run: run["rate"], it))
+        rows.append(row(f"{it}: transfers in flight", lambda run: run["clients"][0], it))
+        rows.append(row(f"{it}: p99, ms", lambda run: run["p99_ms"], it))
+    rows.append(row("a lone transfer: p50, ms", lambda run: run["p50_ms"], "uniform", "trials", 1))
+    names = [f"{it['store']} {it['version']}" for it in results["stores"]]
+    setup = (
+        "{keys:,} accounts; replicas: {replicas}, shards: {shards}. Medians of {rounds} runs of "
+        "{seconds:g} s.")
     return [setup.format(**results), table(["", *names, "ratio"], rows), provenance(results)]
 
 

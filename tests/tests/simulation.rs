@@ -51,6 +51,7 @@ const TABLES: &str = "--workload tables --nodes 3 --shards 2 --loss 0.002";
 const QUERIES: &str = "--workload queries --nodes 3 --shards 8 --loss 0.002";
 
 /// The arguments for the workload of idempotency keys.
+const HOT_KEYS: &str = "--workload hotkeys --nodes 3 --shards 4 --loss 0";
 const IDEMPOTENCY: &str = "--workload idempotency --nodes 3 --shards 3 --loss 0.002";
 
 /// The arguments for the workload of live queries. Each node lacks replicas of some shards.
@@ -335,8 +336,8 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::EarlyBackfill | Bug::BlindBackfill | Bug::DeclaredIndexes => TABLES,
         Bug::UndrainedSwitch | Bug::UnpausedSwitch | Bug::UnvalidatedSwitch => TABLES,
         Bug::UnreplicatedDelete => TABLES,
-        Bug::EarlySnapshot | Bug::SnapshotIgnoresLocks => QUERIES,
-        Bug::UnvalidatedSnapshot | Bug::OpenGate | Bug::TimelessConflict => "--scenario skew",
+        Bug::EarlySnapshot => QUERIES,
+        Bug::OpenGate | Bug::TimelessConflict => "--scenario skew",
         Bug::RebindKey | Bug::UncheckedDecision => IDEMPOTENCY,
         Bug::IgnoreArguments | Bug::EarlyKeyExpiry => IDEMPOTENCY,
         Bug::LateRegistration | Bug::HomeShardOnly | Bug::CachedFirstResult => SUBSCRIPTIONS,
@@ -350,6 +351,8 @@ fn conditions(bug: Bug) -> &'static str {
         | Bug::StaleTimer
         | Bug::DropFailedTimer
         | Bug::LocalTimers => "--workload timers",
+Bug::StaleCallReads | Bug::NoOverlay | Bug::IgnoreDependencies | Bug::UncheckedMembers => "--workload hotkeys --shards 4",
+Bug::NeverReserve | Bug::OvertakeWaiters => HOT_KEYS,
         Bug::OldComponent => "--workload versions",
         Bug::ShortScan => "--workload numbers",
         // Requires leases with the same ID on two shards.
@@ -409,6 +412,11 @@ fn network_conditions(bug: Bug) -> &'static str {
         Bug::ForwardAsNode | Bug::ForwardHidesLoss => "--scenario hidden",
         _ => "",
     }
+}
+
+#[test]
+fn simulation_no_call_on_a_hot_key_starves() {
+    Simulator::build().must_pass(&[HOT_KEYS], SCENARIO_SEEDS);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The kinds of client workloads.
 //!
 //! Reordering the kinds changes what a seed does, because the plan picks from [`Workload::ALL`] in
-//! order. The last 13 kinds are added to plans separately or on request. Out of scope: the
+//! order. The last 14 kinds are added to plans separately or on request. Out of scope: the
 //! implementations (`workloads.rs`).
 
 /// A kind of workload.
@@ -60,11 +60,13 @@ pub enum Workload {
     Subscriptions,
     /// Clients repeat the same requests under idempotency keys.
     Idempotency,
+    /// Concurrent single-shard and cross-shard transfers from one account; none may starve.
+    HotKeys,
 }
 
 impl Workload {
     /// All workloads.
-    pub const ALL: [Workload; 26] = [
+    pub const ALL: [Workload; 27] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -90,6 +92,6 @@ impl Workload {
         Workload::Tables,
         Workload::Queries,
         Workload::Subscriptions,
-        Workload::Idempotency,
+        Workload::Idempotency, Workload::HotKeys,
     ];
 }

@@ -9,6 +9,7 @@ mod consumers;
 mod counters;
 mod crowd;
 mod histories;
+mod hot_keys;
 mod large;
 mod leases;
 mod lists;
@@ -50,6 +51,7 @@ impl Workload {
             }
             Workload::Idempotency => idempotency::prepare(client, site).await,
             Workload::Tables => tables::prepare(client).await,
+Workload::HotKeys => hot_keys::prepare(client, site).await,
             _ => {}
         }
     }
@@ -80,6 +82,7 @@ impl Workload {
             Workload::Queries => queries::start(site),
             Workload::Idempotency => idempotency::start(site),
             Workload::Tables => tables::start(site),
+Workload::HotKeys => hot_keys::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),
             Workload::Consumers => consumers::start(site),

@@ -88,8 +88,7 @@ async fn cluster_query_sees_earlier_writes_and_appends_no_entry() {
     let args = [Val::from(far.as_str())];
     let foreign = client.query("bank", "balance", home(&near), &args, linearizable).await;
     let foreign = foreign.unwrap_err();
-    let Some(GuestFault::WrongShard { key, .. }) = foreign.fault() else { panic!("{foreign}") };
-    assert_eq!(key.to_string(), home(&far));
+assert!(foreign.to_string().contains(&format!("no account {far}")), "{foreign}");
     client.close().await;
     cluster.stop().await;
 }

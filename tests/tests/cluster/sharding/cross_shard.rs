@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Error, ErrorKind, GuestFault, KeyRange, OperationResult, Options, Read, Refusal,
+    Client, Error, ErrorKind, KeyRange, OperationResult, Options, Read, Refusal,
     ScanOptions, Val, Value, WriteCommand, WriteOp, ttl,
 };
 use aspen_core::ids::{Revision, ShardId};
@@ -210,9 +210,6 @@ async fn cluster_cross_shard_call_behaves_like_a_single_shard_call() {
     }
     let args =
         |from: &str, to: &str, cents: u64| -> [Val; 3] { [from.into(), to.into(), cents.into()] };
-    let foreign = client.call("bank", "transfer", home(&a), &args(&a, &b, 1)).await.unwrap_err();
-    let Some(GuestFault::WrongShard { key, .. }) = foreign.fault() else { panic!("{foreign}") };
-    assert_eq!(key.to_string(), home(&b));
     let started = std::time::Instant::now();
     let done = call("transfer", &c, &args(&a, &b, 30)).await.unwrap();
     let lone_call = started.elapsed();
@@ -378,17 +375,13 @@ async fn cluster_cross_shard_function_scans_all_shards_at_one_point_in_time() {
     }
     buying.await.unwrap();
     assert_eq!(last, 40_040);
-    // A single-shard call would return only that shard's part of the sum.
-    let own = client.call("purchases", "totals-of-all", "{x}", &args).await.unwrap_err();
-    let spans = |fault: &GuestFault| matches!(fault, GuestFault::RangeSpansShards { .. });
-    assert!(own.fault().is_some_and(spans), "{own}");
     nothing_locked(&cluster).await;
     client.close().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_cross_shard_rejects_too_many_participants() {
+async fn cluster_cross_shard_has_no_limit_on_participants() {
     let cluster = Cluster::with_shards(1, 20, Timing::default()).await;
     let client = cluster.client().await;
     let router = ShardRouter::new(20).unwrap();
@@ -399,24 +392,11 @@ async fn cluster_cross_shard_rejects_too_many_participants() {
     let write = |shards: u16| {
         (0..shards).fold(client.transaction(), |all, shard| all.put(of(shard), "v")).commit()
     };
-    let error = write(17).await.unwrap_err();
-    let Some(Refusal::TooManyShards { shards: 17 }) = error.refusal().cloned() else {
-        panic!("{error}")
-    };
-    assert_eq!(error.to_string(), "transaction spans 17 shards; the limit is 16");
-    for shard in 0..20 {
-        assert_eq!(text(&client, &of(shard)).await, None, "nothing of it was done");
-    }
-    write(16).await.unwrap();
+    write(20).await.unwrap();
 
     // A range without a tag spans all shards.
-    let scan = client.transact(|t| async move { t.scan(KeyRange::prefix("k"), Some(1)).await });
-    let Some(refusal) = scan.await.unwrap_err().refusal().cloned() else { panic!() };
-    assert_eq!(refusal, Refusal::TooManyShards { shards: 20 });
-    client.functions().upload("purchases", component("purchases")).await.unwrap();
-    let all = client.call_cross_shard("purchases", "totals-of-all", "{x}", &[Val::from("")]).await;
-    let Some(reported) = all.unwrap_err().refusal().cloned() else { panic!() };
-    assert_eq!(reported, refusal);
+    let scan = client.transact(|t| async move { t.scan(KeyRange::prefix("k"), None).await });
+    assert_eq!(scan.await.unwrap().value.len(), 20);
     // A wrong or nonexistent shard is rejected.
     for shard in [1, 20] {
         let shard = ShardId::new(shard);

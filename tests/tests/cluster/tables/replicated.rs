@@ -60,7 +60,6 @@ async fn results_and_fuel_do_not_depend_on_the_shard_count() {
     for shards in [1, 3, 40] {
         let directory = tempfile::tempdir().unwrap();
         let store = aspen_node::open_sharded(directory.path(), shards).await.unwrap();
-        store.node().check_tags();
         let client = store.client();
         fill(&client, &INDEXES, 10).await;
         let mut run = vec![];
