@@ -336,7 +336,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::EarlyBackfill | Bug::BlindBackfill | Bug::DeclaredIndexes => TABLES,
         Bug::UndrainedSwitch | Bug::UnpausedSwitch | Bug::UnvalidatedSwitch => TABLES,
         Bug::UnreplicatedDelete => TABLES,
-        Bug::EarlySnapshot => QUERIES,
+        Bug::EarlySnapshot | Bug::SnapshotIgnoresLocks => QUERIES,
         Bug::OpenGate | Bug::TimelessConflict => "--scenario skew",
         Bug::RebindKey | Bug::UncheckedDecision => IDEMPOTENCY,
         Bug::IgnoreArguments | Bug::EarlyKeyExpiry => IDEMPOTENCY,
@@ -351,8 +351,10 @@ fn conditions(bug: Bug) -> &'static str {
         | Bug::StaleTimer
         | Bug::DropFailedTimer
         | Bug::LocalTimers => "--workload timers",
-Bug::StaleCallReads | Bug::NoOverlay | Bug::IgnoreDependencies | Bug::UncheckedMembers => "--workload hotkeys --shards 4",
-Bug::NeverReserve | Bug::OvertakeWaiters => HOT_KEYS,
+        Bug::StaleCallReads | Bug::NoOverlay | Bug::IgnoreDependencies | Bug::UncheckedMembers => {
+            "--workload hotkeys --shards 4"
+        }
+        Bug::NeverReserve | Bug::OvertakeWaiters => HOT_KEYS,
         Bug::OldComponent => "--workload versions",
         Bug::ShortScan => "--workload numbers",
         // Requires leases with the same ID on two shards.

@@ -1,9 +1,9 @@
 //! A bank: the classic database example, also used by the benchmarks.
 //!
 //! Guarantees that the sum of all balances changes only when an account is opened. The key
-//! `account/NAME` stores the balance in cents as 8 little-endian bytes. A transfer works between any
-//! two accounts. It is fastest if they share a tag, as `{berlin}/ada` and `{berlin}/ben` do, and
-//! the call is routed by either key.
+//! `account/NAME` stores the balance in cents as 8 little-endian bytes. A transfer works between
+//! any two accounts. It is fastest if they share a tag, as `{berlin}/ada` and `{berlin}/ben` do,
+//! and the call is routed by either key.
 
 use aspen_guest::store;
 

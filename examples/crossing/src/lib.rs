@@ -72,7 +72,8 @@ pub mod crossing {
         for (operation, tag, number) in steps {
             let key = format!("k/{{{tag}}}/{number}");
             let digest = |sum: u64, it: store::Item| {
-                (sum * 31 + it.value_u64() + it.key.iter().map(|it| u64::from(*it)).sum::<u64>()) % 1_000_003
+                (sum * 31 + it.value_u64() + it.key.iter().map(|it| u64::from(*it)).sum::<u64>())
+                    % 1_000_003
             };
             seen.push(match operation {
                 0 => store::get_u64(key).unwrap_or(0),
@@ -90,7 +91,8 @@ pub mod crossing {
                 12 => Fare::get(tag).map_or(0, |it| it.cents.into()),
                 13 => (context::revision() > 0).into(),
                 14 => return Err(format!("{home} saw {seen:?}")),
-                15 => (0..6000 * number).filter(|at| store::exists(format!("{key}/{at}"))).count() as u64,
+                15 => (0..6000 * number).filter(|at| store::exists(format!("{key}/{at}"))).count()
+                    as u64,
                 _ => store::get_versioned(key).map_or(0, |it| it.mod_revision),
             });
         }

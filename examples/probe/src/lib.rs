@@ -26,7 +26,7 @@ impl Guest for Probe {
             names.collect::<Vec<_>>().join(" ")
         };
         let seen = match case.as_str() {
-"get" => format!("{:?}", store::get_versioned(key("a")).map(|it| text(&it.value))),
+            "get" => format!("{:?}", store::get_versioned(key("a")).map(|it| text(&it.value))),
             "get-value" => format!("{:?}", store::get(key("a")).as_deref().map(text)),
             "get-many" => {
                 let found = store::get_many(["b", "absent", "a"].map(key)).into_iter();

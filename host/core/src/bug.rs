@@ -180,8 +180,6 @@ pub enum Bug {
     EarlySnapshot,
     /// A cross-shard query does not wait for prepared transactions.
     SnapshotIgnoresLocks,
-    /// A cross-shard query ignores commits that arrive late at its timestamp.
-    UnvalidatedSnapshot,
     /// A live query ignores commits that arrive while its function runs.
     LateRegistration,
     /// A live query follows only the changes of its routing key's shard.
@@ -229,7 +227,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 102] = [
+    pub const ALL: [Bug; 101] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -309,7 +307,6 @@ impl Bug {
         Bug::UnvalidatedSwitch,
         Bug::EarlySnapshot,
         Bug::SnapshotIgnoresLocks,
-        Bug::UnvalidatedSnapshot,
         Bug::LateRegistration,
         Bug::HomeShardOnly,
         Bug::CachedFirstResult,

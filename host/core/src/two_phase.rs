@@ -49,13 +49,14 @@
 //! later prepare gets a later commit time. (Using only the highest vote timestamp is not enough: a
 //! coordinator with a fast clock could decide at time 9 on a transaction that commits at time 5.)
 //!
-//! An attempt commits a *group* of transactions (`cross_shard/group.rs`). Shards vote on each member,
-//! and the decision says which members commit.
+//! An attempt commits a *group* of transactions (`cross_shard/group.rs`). Shards vote on each
+//! member, and the decision says which members commit.
 //!
-//! A prepared attempt never waits. Under contention, an attempt first *reserves* its keys, and waits
-//! for older reservations before it reads (`two_phase/locks.rs`). Reservations only ensure progress:
-//! a prepare validates every read regardless. Lease expiration is deferred while the lease's keys
-//! are locked. When nothing is locked, a single-shard operation pays one comparison with zero.
+//! A prepared attempt never waits. Under contention, an attempt first *reserves* its keys, and
+//! waits for older reservations before it reads (`two_phase/locks.rs`). Reservations only ensure
+//! progress: a prepare validates every read regardless. Lease expiration is deferred while the
+//! lease's keys are locked. When nothing is locked, a single-shard operation pays one comparison
+//! with zero.
 //!
 //! Out of scope: message sequencing (`cross_shard/coordinator.rs`), applying each step
 //! (`apply/prepare.rs`, `apply/decide.rs`), and driving and sweeping (`aspen-node`).

@@ -68,7 +68,8 @@ fn member(world: &World, id: u8, view: GroupView<'_>, writes: Vec<WriteOp>) -> M
     let call = CrossShardCall { call, requester, seed: 0, timer: None, resolved, header };
     let end = CallEnd::Returned(Bytes::new());
     let result = CallResult { end, writes, ..CallResult::refused(Refusal::Preempted) };
-    call.member(&Run { result, footprint: view.into_footprint(), time: header.clock, micros: 0 }).unwrap()
+    call.member(&Run { result, footprint: view.into_footprint(), time: header.clock, micros: 0 })
+        .unwrap()
 }
 
 fn list(view: &dyn View, key: &Key) -> Vec<u8> {
@@ -107,7 +108,10 @@ fn attempt(world: World, nonce: u64, ids: &[u8], reserves: bool) -> Attempt {
 fn reserve(world: &mut World, nonce: u64, priority: u64) {
     let locks = LockSet { writes: [key(1, "b")].into(), ..LockSet::default() };
     let priority = Timestamp::new(priority);
-    world.one(1, Command::Reserve(Reserve { txn: txn(nonce), owner: Owner::ADMIN, priority, locks }));
+    world.one(
+        1,
+        Command::Reserve(Reserve { txn: txn(nonce), owner: Owner::ADMIN, priority, locks }),
+    );
 }
 
 /// Appends to a key of call 1 with a single-shard write. Returns true if that commits.
@@ -129,7 +133,12 @@ enum Interference {
 }
 
 /// Visits every order of events. `has_rival` is true once the rival write has committed.
-fn explore(attempt: &Attempt, left: &[Interference], has_rival: bool, seen: &mut BTreeSet<Vec<u8>>) {
+fn explore(
+    attempt: &Attempt,
+    left: &[Interference],
+    has_rival: bool,
+    seen: &mut BTreeSet<Vec<u8>>,
+) {
     seen.insert(check_after_crash(attempt, has_rival));
     for at in 0..attempt.in_flight.len() {
         let mut next = attempt.clone();
@@ -145,7 +154,9 @@ fn explore(attempt: &Attempt, left: &[Interference], has_rival: bool, seen: &mut
             Interference::Rival => has_rival = rival(&mut next.world),
             Interference::Reserve => reserve(&mut next.world, 1, 1_000),
             Interference::OlderReserve => reserve(&mut next.world, 7, 999),
-            Interference::Duplicate => attempt.in_flight.iter().take(1).for_each(|it| next.deliver(it.clone())),
+            Interference::Duplicate => {
+                attempt.in_flight.iter().take(1).for_each(|it| next.deliver(it.clone()))
+            }
             Interference::Sweep => next.world.sweep(),
         }
         explore(&next, &left, has_rival, seen);
@@ -177,7 +188,7 @@ fn check_after_crash(attempt: &Attempt, has_rival: bool) -> Vec<u8> {
         let mut again = self::attempt(world, nonce, &open, false);
         again.run();
         let mut replies = again.replies.iter();
-        open.retain(|_| replies.next() == Some(&CoordinatorReply::Retry));
+        open.retain(|_| replies.next() == Some(&CoordinatorReply::Aborted));
         world = again.world;
     }
     for (id, keys) in calls() {

@@ -250,10 +250,13 @@ impl Call<'_> {
         let writes = data.overlay.take_writes();
         let log = std::mem::take(&mut data.log);
         let is_forbidden = self.function.signature.routing.read_only && !writes.is_empty();
-        let wrong_path = CallEnd::Refused(Refusal::WrongPath { fuel: Fuel::new(self.fuel - left) });
+        // The counter is stale after a trap.
+        let used = if matches!(end, CallEnd::Faulted(_)) { self.fuel } else { self.fuel - left };
+        let wrong_path = CallEnd::Refused(Refusal::WrongPath { fuel: Fuel::new(used) });
         let end = match end {
             CallEnd::Refused(_) => wrong_path,
-            _ if data.needs_apply && !data.observed.cross_shard => wrong_path,
+            CallEnd::Faulted(GuestFault::RevisionUnknown | GuestFault::TooManyReads) => end,
+            _ if data.needs_other_path() => wrong_path,
             CallEnd::Returned(_) if is_forbidden => CallEnd::Faulted(GuestFault::ReadOnly),
             end => end,
         };

@@ -12,7 +12,7 @@ use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Read, WriteOp};
 use aspen_net::{BoxFuture, NetError, PeerAddr, Purpose, Transport};
-use aspen_protocol::{ErrorReply, PROTOCOL_VERSION, Request};
+use aspen_protocol::{ErrorReply, PROTOCOL_VERSION};
 use bytes::Bytes;
 
 use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP, WRITE_WAIT};

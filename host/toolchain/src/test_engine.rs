@@ -202,6 +202,10 @@ impl TestEngine {
         let view = RuleCheck::new(&model);
         key.iter().for_each(|key| view.record_key(key.as_bytes()));
         let mut called = self.functions.call(&view, &input)?;
+        if called.is_on_wrong_path() {
+            called =
+                self.functions.call(&view, &CallInput { shard: None, revision: None, ..input })?;
+        }
         called.writes.iter().for_each(|write| view.record_write(write.key()));
         let log = called.take_lines();
         let broken_rule = view.tag_fault().filter(|_| !called.observed.cross_shard);

@@ -204,7 +204,9 @@ impl Attempt {
             CoordinatorReply::Unresponsive(shard) => {
                 vec![format!("try again: {shard} is unreachable")]
             }
-            CoordinatorReply::Stale | CoordinatorReply::Retry => vec!["try again".into()],
+            CoordinatorReply::Stale | CoordinatorReply::Retry | CoordinatorReply::Aborted => {
+                vec!["try again".into()]
+            }
             CoordinatorReply::Unknown => {
                 vec!["unknown: the decision may have been recorded".into()]
             }

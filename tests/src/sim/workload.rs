@@ -92,6 +92,7 @@ impl Workload {
         Workload::Tables,
         Workload::Queries,
         Workload::Subscriptions,
-        Workload::Idempotency, Workload::HotKeys,
+        Workload::Idempotency,
+        Workload::HotKeys,
     ];
 }

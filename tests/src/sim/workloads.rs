@@ -51,7 +51,7 @@ impl Workload {
             }
             Workload::Idempotency => idempotency::prepare(client, site).await,
             Workload::Tables => tables::prepare(client).await,
-Workload::HotKeys => hot_keys::prepare(client, site).await,
+            Workload::HotKeys => hot_keys::prepare(client, site).await,
             _ => {}
         }
     }
@@ -82,7 +82,7 @@ Workload::HotKeys => hot_keys::prepare(client, site).await,
             Workload::Queries => queries::start(site),
             Workload::Idempotency => idempotency::start(site),
             Workload::Tables => tables::start(site),
-Workload::HotKeys => hot_keys::start(site),
+            Workload::HotKeys => hot_keys::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),
             Workload::Consumers => consumers::start(site),

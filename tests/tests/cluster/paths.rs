@@ -49,7 +49,7 @@ const PATHS: [Path; 9] = [
 
 /// The imports of `store`, each with the text that the probe returns for the keys `a` and `b`.
 const STORE: [(&str, &str); 8] = [
-("get-value", r#"Some("1")"#),
+    ("get-value", r#"Some("1")"#),
     ("get", r#"Some("1")"#),
     ("get-many", r#"[Some("2"), None, Some("1")]"#),
     ("exists", "[true, false]"),
@@ -228,13 +228,7 @@ async fn cluster_tag_rule_holds_on_every_path_regardless_of_data() {
         only_cross_shard(&client, case, &near, "different tag").await;
         assert_eq!(run(&client, Path::Timer, case.0, HOME).await.as_deref(), Ok(case.1));
     }
-    only_cross_shard(
-        &client,
-        ("scan", ""),
-        &format!("{near}empty/"),
-        "different tag",
-    )
-    .await;
+    only_cross_shard(&client, ("scan", ""), &format!("{near}empty/"), "different tag").await;
     client.close().await;
     cluster.stop().await;
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, Error, ErrorKind, GuestFault, ReadAt, Refusal, Val, WriteOp};
+use aspen_client::{Client, Error, ErrorKind, ReadAt, Refusal, Val, WriteOp};
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
 use aspen_node::Timing;
@@ -88,7 +88,7 @@ async fn cluster_query_sees_earlier_writes_and_appends_no_entry() {
     let args = [Val::from(far.as_str())];
     let foreign = client.query("bank", "balance", home(&near), &args, linearizable).await;
     let foreign = foreign.unwrap_err();
-assert!(foreign.to_string().contains(&format!("no account {far}")), "{foreign}");
+    assert!(foreign.to_string().contains(&format!("no account {far}")), "{foreign}");
     client.close().await;
     cluster.stop().await;
 }

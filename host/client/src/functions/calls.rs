@@ -8,6 +8,7 @@ use std::time::Duration;
 use aspen_core::entry::{Command, DryRun, Outcome, QueryReply as CoreQueryReply};
 use aspen_core::function::{Call, GuestFault};
 use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, Revision, ShardId};
+use aspen_core::placement::{range_tag, tag};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::Read;
 use aspen_core::val::{Val, decode_vals, encode_vals};
@@ -76,7 +77,8 @@ impl Client {
         self.call_if(component, function, key, args, vec![]).await
     }
 
-    /// Calls a function only if all of the earlier `reads` are still valid.
+    /// Calls a function only if all of the earlier `reads` are still valid. A read of another tag
+    /// makes it a cross-shard call.
     ///
     /// # Errors
     /// `Conflict` if a read is no longer valid. Otherwise the same as [`Self::call`].
@@ -113,11 +115,18 @@ impl Client {
     }
 
     /// Proposes a call. If the function faults, fetches its log lines to report the cause.
-    pub(super) async fn propose_call(&self, call: Call) -> Result<CallReply, Error> {
+    pub(super) async fn propose_call(&self, mut call: Call) -> Result<CallReply, Error> {
         let shard = self.router().shard(call.key.as_bytes());
-        let paths = &self.routes().paths;
+        // Apply recognizes a repeated idempotency key before the function runs.
+        let paths = Some(&self.routes().paths).filter(|_| !self.has_idempotency_key());
+        let own = Some(tag(call.key.as_bytes()));
+        call.scope.cross_shard |= call.reads.iter().any(|read| match read {
+            Read::Key { key, .. } => Some(tag(key.as_bytes())) != own,
+            Read::Range { range, .. } => range_tag(range) != own,
+        });
         let is_elsewhere = |read: &Read| read.shard(self.router()).is_some_and(|it| it != shard);
-        let skips_apply = paths.predicts_crossing(&call) || call.reads.iter().any(is_elsewhere);
+        let skips_apply = paths.is_some_and(|it| it.predicts_crossing(&call))
+            || call.reads.iter().any(is_elsewhere);
         let mut write = Request::Write { shard, request: None, command: Command::Call(call) };
         if skips_apply {
             write.switch_path();
@@ -126,7 +135,9 @@ impl Client {
         let (outcome, request) = loop {
             let (outcome, request) = self.submit(shard, Duration::ZERO, &mut write).await?;
             let has_crossed = matches!(write, Request::CrossShardCall { .. });
-            if let Some(call) = write.call().filter(|_| !(skips_apply && has_crossed)) {
+            if let Some((paths, call)) =
+                paths.zip(write.call()).filter(|_| !(skips_apply && has_crossed))
+            {
                 paths.record(call, has_crossed);
             }
             if !self.wait_for_schema(&outcome, &mut wait).await {

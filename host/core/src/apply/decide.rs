@@ -21,7 +21,7 @@ use crate::codec::encode;
 use crate::entry::Outcome;
 use crate::ids::TxnId;
 use crate::refusal::Refusal;
-use crate::state::{RequestStatus, State};
+use crate::state::{Header, RequestStatus, State};
 use crate::two_phase::{
     Branch, CommitReply, Decide, Decision, Finish, Locks, Part, PendingPrepare, Requester,
 };
@@ -63,6 +63,7 @@ pub fn decide<S: State>(
     }
     release(state, &txn);
     let time = context.time;
+    state.set_header(Header { committed: time, ..state.header() });
     let mut parts = prepared.parts().iter().peekable();
     for ((member, branch), (Requester { caller, request, claim }, reply)) in members {
         let context = &Context { caller: *caller, owner: prepared.owner, ..*context };

@@ -2,7 +2,8 @@
 //!
 //! Guarantees that a timer never fires before its due time, and that the call's writes and the
 //! change to its timer share one revision, so each run takes effect exactly once. A run that meets
-//! a cross-shard lock, needs another shard or is preempted has no effect, and the timer remains due.
+//! a cross-shard lock, needs another shard or is preempted has no effect, and the timer remains
+//! due.
 
 use std::collections::BTreeSet;
 

@@ -77,6 +77,7 @@ impl<'a, S: State> Writer<'a, S> {
     ) -> ByteView {
         if self.changed {
             self.header.revision = self.revision;
+            self.header.committed = self.header.committed.max(self.committed);
             self.log_changes(shard, cause);
         }
         self.respond(outcome)

@@ -71,6 +71,8 @@ pub enum CoordinatorReply {
     Stale,
     /// The member failed only because of its group.
     Retry,
+    /// The decision was refused, possibly because another member was a duplicate.
+    Aborted,
     /// This shard did not respond.
     Unresponsive(ShardId),
     /// The coordinator does not know whether the member committed.
@@ -271,7 +273,7 @@ impl Coordinator {
             _ => None,
         };
         let is_aborted = decision == Some(Decision::Abort);
-        let rest = if is_aborted { CoordinatorReply::Retry } else { CoordinatorReply::Unknown };
+        let rest = if is_aborted { CoordinatorReply::Aborted } else { CoordinatorReply::Unknown };
         let replies = replies.into_iter().map(|it| it.unwrap_or(rest.clone())).collect();
         match decision {
             Some(decision) => self.finish(replies, &decision),

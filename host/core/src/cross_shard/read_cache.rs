@@ -138,14 +138,23 @@ impl ReadCache {
         let shards = self.router.range_shards(&part);
         let bytes = bytes.min(SCAN_PAGE_BYTES / shards.len()) as u32;
         let page = |shard| (shard, Fetch::Page { range: part.clone(), reverse, bytes });
-        for (shard, page) in self.fetch(source, shards.into_iter().map(page).collect())? {
+        let pages = self.fetch(source, shards.into_iter().map(page).collect())?;
+        for (_, page) in &pages {
             if let Some((last, _)) = page.records.last().filter(|_| page.is_truncated) {
                 part = part.up_to(last, reverse);
             }
+        }
+        for (shard, mut page) in pages {
+            page.records.retain(|(key, _)| part.contains(key.as_bytes()));
             self.insert(shard, page);
         }
         self.complete.insert(&part);
         Ok(part)
+    }
+
+    /// True if further fetches fail.
+    fn is_full(&self) -> bool {
+        self.bytes > READ_CACHE_BYTES_MAX
     }
 
     fn has(&self, key: &Key) -> bool {
@@ -160,7 +169,7 @@ impl ReadCache {
         if fetches.is_empty() {
             return Ok(vec![]);
         }
-        if self.bytes > READ_CACHE_BYTES_MAX {
+        if self.is_full() {
             return Err(HostError::new("reading ahead", "the records do not fit in memory"));
         }
         let shards: Vec<_> = fetches.iter().map(|(shard, _)| *shard).collect();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{CallerPrincipal, ComponentRef};
 use crate::key::{Key, Pattern};
-use crate::limits::VALS_BYTES_MAX;
+use crate::limits::{NAME_BYTES_MAX, VALS_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::transaction::{Read, check_read_set};
 
@@ -49,6 +49,9 @@ impl Call {
     pub fn check(&self) -> Result<(), Refusal> {
         if self.args.len() > VALS_BYTES_MAX {
             return Err(Refusal::ArgumentsTooLarge { bytes: self.args.len() as u64 });
+        }
+        if self.function.len() > NAME_BYTES_MAX {
+            return Err(Refusal::FunctionUnknown);
         }
         check_read_set(&self.reads)
     }

@@ -23,6 +23,8 @@ pub struct Header {
     pub revision: Revision,
     /// The shard's entry time: the highest timestamp in its log so far.
     pub clock: Timestamp,
+    /// The highest commit time of any change or commit decision.
+    pub committed: Timestamp,
     /// The chained digest of everything applied.
     pub digest: Digest,
     /// The most recently opened session.

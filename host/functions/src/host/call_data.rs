@@ -60,8 +60,8 @@ pub(crate) struct CallData {
     /// The revision that the writes will have; `None` on a coordinator.
     revision: Option<Revision>,
     has_read_revision: bool,
-    /// True if this run on a coordinator is valid only if the call later crosses shards.
-    pub needs_apply: bool,
+    /// True if the guest may have seen the revision of its own writes before it crossed shards.
+    has_exposed_writes: bool,
     pub time_ms: u64,
     /// The random seed from the log entry.
     pub seed: u64,
@@ -95,7 +95,7 @@ impl CallData {
             routing_key: input.key.into(),
             home: input.shard.unwrap_or_else(|| input.router.shard(input.key)),
             has_read_revision: false,
-            needs_apply: false,
+            has_exposed_writes: false,
             shard: input.shard,
             router: input.router,
             overlay: Overlay::new(input.revision.unwrap_or_default()),
@@ -209,13 +209,16 @@ impl CallData {
         self.revision.ok_or(CallStop::WrongPath)
     }
 
+    /// True if the guest may have seen other revisions than it should: its own writes have revision
+    /// 0 exactly if the call crosses shards at some point.
+    pub(crate) fn needs_other_path(&self) -> bool {
+        self.has_exposed_writes && self.observed.cross_shard == self.shard.is_some()
+    }
+
     /// Records that the guest receives the revisions of records.
     pub(crate) fn expose_revisions(&mut self) -> Result<(), CallStop> {
         self.observed.revisions = true;
-        // A call that has not crossed yet may be entitled to the revision of its own writes.
-        let is_unknown =
-            self.revision.is_none() && !self.observed.cross_shard && !self.overlay.is_empty();
-        self.needs_apply |= is_unknown;
+        self.has_exposed_writes |= !self.observed.cross_shard && !self.overlay.is_empty();
         self.check_reads()
     }
 

@@ -42,7 +42,7 @@ use std::path::PathBuf;
 use std::{env, fs};
 
 use aspen_core::codec::encode;
-use aspen_core::function::{CallEnd, CallResult, GuestFault};
+use aspen_core::function::{CallEnd, CallResult};
 use aspen_core::ids::ComponentHash;
 use aspen_core::placement::ShardRouter;
 use aspen_core::val::Val;

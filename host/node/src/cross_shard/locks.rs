@@ -15,7 +15,9 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::cross_shard::attempts::Attempts;
-use crate::limits::{FINISH_WAIT, LOCK_RESOLVE_DELAY, LOCKED_WAIT, OPERATION_ROUND_TRIPS};
+use crate::limits::{
+    FINISH_WAIT, LOCK_RESOLVE_DELAY, LOCKED_WAIT, OPERATION_ROUND_TRIPS, TENANT_RESERVATION_MAX,
+};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::{Replica, ReplicaError, WaiterId};
 use crate::replication::{LocalNode, send_to_leader};
@@ -59,7 +61,11 @@ impl<'a> Waiter<'a> {
             let id = replica.lock_waiters.new_id(stamp.unwrap_or_else(|| replica.now()));
             (id, Instant::now() + node.timing().allow(limit, OPERATION_ROUND_TRIPS))
         });
-        replica.lock_waiters.block(id, by);
+        replica.lock_waiters.block(
+            id,
+            by,
+            replica.reader.locks().prepared(&by).map(|held| held.owner),
+        );
         let is_free = Instant::now() < until && Box::pin(unlocked(node, replica, by, until)).await;
         if is_free { Ok(()) } else { Err(in_progress(by)) }
     }
@@ -122,12 +128,14 @@ pub async fn unlocked(node: &LocalNode, replica: &Replica, txn: TxnId, until: In
 pub async fn resolve(node: &LocalNode, replica: &Replica, txn: TxnId, prepare_id: u64) {
     let settled = send_to_leader(node, txn.coordinator, LeaderRequest::Settle(txn), FINISH_WAIT);
     let held = replica.reader.locks().prepared(&txn).cloned();
-    let response = if held.is_some_and(|it| it.prepare_id == prepare_id && !it.is_prepared()) {
-        // Dropping a reservation is always safe, so it does not wait for a new coordinator.
-        let wait = node.timing().allow(LOCK_RESOLVE_DELAY, OPERATION_ROUND_TRIPS);
-        timeout(wait, settled).await.unwrap_or(Some(LeaderReply::Settled(Some(Decision::Abort))))
-    } else {
-        settled.await
+    let abort = Some(LeaderReply::Settled(Some(Decision::Abort)));
+    let allow = |wait| node.timing().allow(wait, OPERATION_ROUND_TRIPS);
+    let age = Duration::from_millis(replica.now().since(txn.started));
+    // Dropping a reservation is always safe, so it does not wait for a new coordinator.
+    let response = match held.filter(|it| it.prepare_id == prepare_id && !it.is_prepared()) {
+        Some(held) if !held.owner.is_admin() && age > allow(TENANT_RESERVATION_MAX) => abort,
+        Some(_) => timeout(allow(LOCK_RESOLVE_DELAY), settled).await.unwrap_or(abort),
+        None => settled.await,
     };
     if let Some(LeaderReply::Settled(Some(decision))) = response {
         let finish = Command::Finish(decision.finish(txn, replica.id, prepare_id));

@@ -1,6 +1,6 @@
 //! A shard leader's side of an attempt: reservations, and the entries that a coordinator sends.
 //!
-//! Guarantees that no step waits longer than [`RESERVE_WAIT`] for other requests. A step that stops
+//! Guarantees that each step waits for other requests only for a bounded time. A step that stops
 //! waiting is still safe, because its prepare is validated.
 
 use std::time::Duration;
@@ -9,7 +9,7 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
 use aspen_core::cross_shard::{Fetch, Fetched};
 use aspen_core::entry::{Command, EntryBatch};
-use aspen_core::ids::{LayoutId, Timestamp};
+use aspen_core::ids::{LayoutId, Owner, Timestamp};
 use aspen_core::two_phase::{Prepare, Reserve};
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
@@ -26,8 +26,8 @@ pub async fn propose(
     layout: LayoutId,
     command: Command,
 ) -> Result<Bytes, ReplicaError> {
-    if let Command::Prepare(Prepare { txn, priority: None, .. }) = &command {
-        yield_to_waiters(node, replica, txn.started).await;
+    if let Command::Prepare(Prepare { txn, owner, priority: None, .. }) = &command {
+        yield_to_waiters(node, replica, txn.started, *owner).await;
     }
     replica.propose(encode(&replica.entry(layout, command))).await
 }
@@ -40,7 +40,7 @@ pub async fn reserve(
     layout: LayoutId,
     reserve: Reserve,
 ) -> Result<(Fetched, bool), ReplicaError> {
-    let Reserve { txn, priority, locks, .. } = reserve.clone();
+    let Reserve { txn, owner, priority, locks } = reserve.clone();
     // Writes that are proposed after the reservation must be younger than it.
     replica.follow(priority, Duration::MAX);
     let mut entries = EntryBatch::default();
@@ -54,23 +54,23 @@ pub async fn reserve(
             break;
         }
     }
-    yield_to_waiters(node, replica, priority).await;
+    yield_to_waiters(node, replica, priority, owner).await;
     let fetch = Fetch::Keys(Vec::from_iter(locks.reads));
     Ok((replica.reader.read_cached(|view, header| fetch.read(view, header))?, has_waited))
 }
 
 /// Lets the older single-shard requests that locks have blocked go first.
-async fn yield_to_waiters(node: &LocalNode, replica: &Replica, priority: Timestamp) {
+async fn yield_to_waiters(node: &LocalNode, replica: &Replica, priority: Timestamp, owner: Owner) {
     let waiters = &replica.lock_waiters;
-    let wait = async {
-        while !is_injected(Bug::OvertakeWaiters) {
-            let retried = waiters.retried.notified();
-            if !waiters.is_ahead_of(priority, &replica.reader.locks()) {
-                return;
-            }
-            retried.await;
-        }
-    };
-    // A waiter that the scheduler throttles must not hold up other principals.
-    let _ = timeout(node.timing().allow(WAITER_RETRY_WAIT, REQUEST_ROUND_TRIPS), wait).await;
+    let limit = node.timing().allow(WAITER_RETRY_WAIT, REQUEST_ROUND_TRIPS);
+    let started = Instant::now();
+    while started.elapsed() < limit && !is_injected(Bug::OvertakeWaiters) {
+        let retried = waiters.retried.notified();
+        let Some(until) = waiters.ahead_until(priority, owner, &replica.reader.locks(), limit)
+        else {
+            return;
+        };
+        // Check again after either a timeout or a retry.
+        let _ = timeout(until.saturating_duration_since(Instant::now()), retried).await;
+    }
 }

@@ -202,7 +202,7 @@ impl<'a> Requests<'a> {
     ) -> Result<Vec<(CrossShardCall, Result<Run, ErrorReply>)>, ErrorReply> {
         let FunctionRunner { node, scheduler, call_threads, .. } = &**self.runner;
         let is_large = calls.iter().any(|it| node.functions().may_be_large(&it.resolved.component));
-        let slot = call_threads.slot(self.owner, is_large).await;
+        let slot = call_threads.slot(self.owner, is_large);
         let estimates =
             Vec::from_iter(calls.iter().map(|it| scheduler.estimate(self.owner, &it.call)));
         let permit = scheduler.admit(self.owner, Executor::Background, &estimates).await?;
@@ -221,7 +221,8 @@ impl<'a> Requests<'a> {
             }))
         };
         let state = ReadState::AtLeast(Default::default());
-        let runs = with_shards(node, self.replica, (slot, Some(permit)), state, work).await?;
+        let runs =
+            with_shards(self.runner, self.replica, (slot, Some(permit)), state, work).await?;
         for (call, run) in runs.iter().filter_map(|(call, run)| Some((call, run.as_ref().ok()?))) {
             let took = Duration::from_micros(run.micros);
             let report = report_of(call, run);
@@ -290,7 +291,7 @@ impl<'a> Requests<'a> {
                     pending.contention.count_key(&key, 1);
                     self.outlast(self.replica.reader.router().shard(key.as_bytes()), by).await?;
                 }
-                CoordinatorReply::Stale | CoordinatorReply::Retry => {}
+                CoordinatorReply::Stale | CoordinatorReply::Retry | CoordinatorReply::Aborted => {}
             }
             if pending.conflicts > CONFLICTS_MIN {
                 self.check_time("the keys are in use by other transactions")?;

@@ -51,23 +51,19 @@ pub async fn query_cross_shard(
             return Err(ErrorReply::Invalid { reason });
         }
     };
+    let mut compactions = 0..1;
     loop {
-        let reply = match run(runner, &replica, caller, call, &snapshot).await {
-            Ok(reply) => reply,
-            // A large write since the snapshot cannot be undone, but a new snapshot includes it.
-            Err(ErrorReply::ValueNotKept { .. }) if at.is_none() && Instant::now() < until => {
-                snapshot = Snapshot::latest(node).await?;
-                continue;
-            }
-            Err(error) => return Err(error),
+        let ran = run(runner, &replica, caller, call, &snapshot).await;
+        // A new snapshot includes a write that could not be undone.
+        let is_outdated = match ran {
+            Err(ErrorReply::ValueNotKept { .. }) => Instant::now() < until,
+            Err(ErrorReply::Compacted { .. }) => compactions.next().is_some(),
+            _ => false,
         };
-        if snapshot.validate(node).await? {
-            return Ok(reply);
+        if at.is_some() || !is_outdated {
+            return ran;
         }
-        if Instant::now() >= until {
-            let reason = "the shards' clocks disagree; check `aspen status`".into();
-            return Err(ErrorReply::Unavailable { reason });
-        }
+        snapshot = Snapshot::latest(node).await?;
     }
 }
 
@@ -86,7 +82,7 @@ async fn run(
         return Ok((refused(Refusal::ComponentUnknown), Dependencies::unknown()));
     };
     let owner = access.grants.owner(PeerId::from_bytes(*caller.as_bytes()));
-    let slot = call_threads.slot(owner, node.functions().may_be_large(&resolved.component)).await;
+    let slot = call_threads.slot(owner, node.functions().may_be_large(&resolved.component));
     let estimate = scheduler.estimate(owner, call);
     let permit = scheduler.admit(owner, Executor::Background, &[estimate]).await?;
     let time =
@@ -104,7 +100,8 @@ async fn run(
         let run = Run { result, footprint: view.into_footprint(), time, micros };
         Ok::<_, ErrorReply>((report_of(&own, &run), run, trace))
     };
-    let ran = with_shards(node, replica, (slot, Some(permit)), ReadState::Snapshot(snapshot), work);
+    let ran =
+        with_shards(runner, replica, (slot, Some(permit)), ReadState::Snapshot(snapshot), work);
     let (report, mut run, (reads, more_reads)) = ran.await??;
     let took = Duration::from_micros(run.micros);
     let cost = CallRun { call, quantum: None, took, report: report.as_ref() };

@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
@@ -25,15 +26,15 @@ use aspen_core::two_phase::{LockSet, Reserve};
 use aspen_protocol::ErrorReply;
 use futures::future::join_all;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cross_shard::drive;
 use crate::functions::group_queues::{Pending, QueueId, Verdict};
 use crate::functions::runner::FunctionRunner;
 use crate::functions::shard_reads::{ReadState, Revisions, ShardReads, with_shards};
 use crate::limits::{
-    CALL_TIME_RUNS_MAX, CONTENDED_GROUP_WAIT, GROUP_WAIT, GROUPS_IN_FLIGHT_MAX, LOG_WORK,
-    OPERATION_ROUND_TRIPS, PREPARE_WAIT, RESERVE_ROUNDS_MAX,
+    CALL_TIME_RUNS_MAX, CONTENDED_GROUP_WAIT, GROUP_LINGER_MAX, GROUP_WAIT, GROUPS_IN_FLIGHT_MAX,
+    LOG_WORK, OPERATION_ROUND_TRIPS, PREPARE_WAIT, RESERVE_ROUNDS_MAX,
 };
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::Replica;
@@ -47,7 +48,7 @@ struct Attempt<'a> {
     owner: Owner,
     priority: Timestamp,
     reserved: BTreeMap<ShardId, LockSet>,
-    has_waited: bool,
+    waited: Option<Duration>,
 }
 
 /// Adds transactions to a group, one after another.
@@ -85,25 +86,36 @@ async fn serve(runner: Arc<FunctionRunner>, id: QueueId) {
         tokio::task::yield_now().await;
         let Some((group, reserves)) = runner.groups.pop(id) else { return };
         let (members, senders): (Vec<_>, Vec<_>) = group.into_iter().unzip();
-        let (running, ended) = oneshot::channel::<()>();
+        let (running, ended) = oneshot::channel();
         let own = runner.clone();
         aspen_store::spawn(async move {
-            let verdicts = commit(&own, id, members, reserves && !is_injected(Bug::NeverReserve));
-            // A request may have been canceled.
-            verdicts.await.into_iter().zip(senders).for_each(|(it, sender)| drop(sender.send(it)));
-            drop((running, permit));
+            let reserves = reserves && !is_injected(Bug::NeverReserve);
+            let mut waited = Duration::ZERO;
+            let verdicts = commit(&own, id, members, reserves, &mut waited).await;
+            // A request may have been canceled, and the next group may have started.
+            verdicts.into_iter().zip(senders).for_each(|(it, sender)| drop(sender.send(it)));
+            let _ = running.send(waited);
+            drop(permit);
         });
         let contended = runner.node.timing().allow(CONTENDED_GROUP_WAIT, OPERATION_ROUND_TRIPS);
-        let _ = timeout(if reserves { contended } else { GROUP_WAIT }, ended).await;
+        let ended = timeout(if reserves { contended } else { GROUP_WAIT }, ended).await;
+        // The next group would only queue behind other coordinators, so let it grow first.
+        if let Ok(Ok(waited)) = ended
+            && waited > GROUP_WAIT
+        {
+            sleep(GROUP_LINGER_MAX.min(waited / 2)).await;
+        }
     }
 }
 
-/// Returns the transactions with their verdicts, or none after a local failure.
+/// Returns the transactions with their verdicts, or none after a local failure. Sets `waited` to
+/// the time that the group queued for other attempts.
 async fn commit(
     runner: &FunctionRunner,
     (shard, owner): QueueId,
     members: Vec<Pending>,
     reserves: bool,
+    waited: &mut Duration,
 ) -> Vec<(Pending, Verdict)> {
     let replica = &*match local_leader(&runner.node, shard) {
         Ok(replica) => replica,
@@ -114,15 +126,15 @@ async fn commit(
     // A retry queues behind the groups that are already running, unless it keeps conflicting.
     let priority = members[0].priority.filter(|_| members[0].conflicts > 2).unwrap_or(txn.started);
     let reserved = BTreeMap::new();
-    let mut attempt =
-        Attempt { runner, replica, txn, owner, priority, reserved, has_waited: false };
+    let mut attempt = Attempt { runner, replica, txn, owner, priority, reserved, waited: None };
     let Ok((members, sequencer)) = attempt.sequence(members, reserves).await else { return vec![] };
+    *waited = attempt.waited.unwrap_or_default();
     let mut coordinator = Coordinator::new(txn, owner, sequencer.group);
     if reserves {
         coordinator.reserved(priority, attempt.reserved.into_keys());
     }
     let mut replies = drive(runner.node.clone(), guard, coordinator).await.into_iter();
-    let mut was_contended = attempt.has_waited || sequencer.micros > 0;
+    let mut was_contended = attempt.waited.is_some() || sequencer.micros > 0;
     let verdicts = members.into_iter().zip(sequencer.excluded).map(|(mut pending, excluded)| {
         let verdict =
             excluded.unwrap_or_else(|| Ok(replies.next().unwrap_or(CoordinatorReply::Unknown)));
@@ -131,7 +143,8 @@ async fn commit(
             pending.conflicts += 1;
             pending.priority = pending.priority.or(reserves.then_some(priority));
         }
-        pending.contention.lock_waits += u64::from(attempt.has_waited);
+        pending.was_aborted = matches!(verdict, Ok(CoordinatorReply::Aborted));
+        pending.contention.lock_waits += u64::from(attempt.waited.is_some());
         (pending, verdict)
     });
     let verdicts = verdicts.collect();
@@ -153,16 +166,21 @@ impl Attempt<'_> {
         let mut rounds = 1..RESERVE_ROUNDS_MAX;
         loop {
             let (mut sequencer, revisions) = self.reserve().await;
-            let mut calls = members.iter().filter_map(|pending| pending.call.as_deref());
-            let is_large = calls.any(|it| node.functions().may_be_large(&it.0.resolved.component));
-            let slot = group_threads.slot(self.owner, is_large).await;
+            let calls = || members.iter().filter_map(|pending| pending.call.as_deref());
+            if calls().next().is_none() {
+                sequencer.excluded = members.iter().map(|it| sequencer.push(it).map(Ok)).collect();
+                return Ok((members, sequencer));
+            }
+            let is_large =
+                calls().any(|it| node.functions().may_be_large(&it.0.resolved.component));
+            let slot = group_threads.slot(self.owner, is_large);
             let work = move |reads: &ShardReads<'_>| {
                 sequencer.add_all(reads, &mut members);
                 (members, sequencer)
             };
             let state = ReadState::AtLeast(revisions);
             (members, sequencer) =
-                with_shards(node, self.replica, (slot, None), state, work).await?;
+                with_shards(self.runner, self.replica, (slot, None), state, work).await?;
             let is_starving =
                 reserves && members[0].conflicts > 1 && sequencer.unresponsive.is_empty();
             if !(is_starving && rounds.next().is_some() && self.extend(&members[0])) {
@@ -187,6 +205,7 @@ impl Attempt<'_> {
     /// revisions at which they were read.
     async fn reserve(&mut self) -> (Sequencer, Revisions) {
         let Self { runner, txn, owner, priority, .. } = *self;
+        let started = Instant::now();
         let replies = join_all(self.reserved.iter().map(|(shard, locks)| {
             let reserve = Reserve { txn, owner, priority, locks: locks.clone() };
             send_to_leader(&runner.node, *shard, LeaderRequest::Reserve(reserve), PREPARE_WAIT)
@@ -198,7 +217,7 @@ impl Attempt<'_> {
         let mut unresponsive = BTreeSet::new();
         for (&shard, reply) in self.reserved.keys().zip(replies) {
             if let Some(LeaderReply::Reserved(fetched, has_waited)) = reply {
-                self.has_waited |= has_waited;
+                self.waited = self.waited.max(has_waited.then(|| started.elapsed()));
                 time = time.max(fetched.at.1);
                 revisions.insert(shard, fetched.at.0);
                 cache.insert(shard, fetched);
@@ -219,23 +238,17 @@ impl Sequencer {
         // After a failure, each call that lacks a record gets the error.
         let _ = self.cache.prefetch(reads, runs.iter().flat_map(|run| run.footprint.keys.keys()));
         for pending in members {
-            let verdict = self.add(reads, pending).transpose();
+            let verdict =
+                self.refresh(reads, pending).transpose().or_else(|| self.push(pending).map(Ok));
             self.excluded.push(verdict);
         }
     }
 
     /// Adds a transaction to the group, or returns the reason why it cannot be a member.
-    fn add(
-        &mut self,
-        reads: &ShardReads<'_>,
-        pending: &mut Pending,
-    ) -> Result<Option<CoordinatorReply>, ErrorReply> {
-        if let Some(shard) = self.unresponsive_shard(pending) {
-            return Ok(Some(CoordinatorReply::Unresponsive(shard)));
-        }
-        Ok(self.refresh(reads, pending)?.or_else(|| {
+    fn push(&mut self, pending: &Pending) -> Option<CoordinatorReply> {
+        self.unresponsive_shard(pending).map(CoordinatorReply::Unresponsive).or_else(|| {
             self.group.push(pending.member.clone()).is_none().then_some(CoordinatorReply::Retry)
-        }))
+        })
     }
 
     /// Runs a call again unless its last run is valid at the end of the group.
@@ -244,7 +257,10 @@ impl Sequencer {
         reads: &ShardReads<'_>,
         pending: &mut Pending,
     ) -> Result<Option<CoordinatorReply>, ErrorReply> {
-        let Some((call, run)) = pending.call.as_deref_mut() else { return Ok(None) };
+        let is_reachable = self.unresponsive_shard(pending).is_none();
+        let Some((call, run)) = pending.call.as_deref_mut().filter(|_| is_reachable) else {
+            return Ok(None);
+        };
         let mut current = GroupView::new(reads, &mut self.cache, &self.group)
             .reread(&run.footprint)
             .map_err(|error| reads.explain(error))?;

@@ -55,6 +55,9 @@ pub struct Pending {
     pub conflicts: u32,
     /// The priority of the first reservation under which it conflicted.
     pub priority: Option<Timestamp>,
+    /// True if its last decision was refused. Its next group has only members that were checked by
+    /// a decision, so that a stream of duplicates cannot starve it.
+    pub was_aborted: bool,
     pub contention: Contention,
 }
 
@@ -63,7 +66,15 @@ impl GroupQueues {
     pub fn arrive(&self, member: Member, call: Option<Box<(CrossShardCall, Run)>>) -> Pending {
         let arrival = self.arrivals.fetch_add(1, Ordering::Relaxed);
         let contention = Contention { escalations: 1, ..Contention::default() };
-        Pending { arrival, member, call, conflicts: 0, priority: None, contention }
+        Pending {
+            arrival,
+            member,
+            call,
+            conflicts: 0,
+            priority: None,
+            was_aborted: false,
+            contention,
+        }
     }
 
     /// Adds a transaction. Returns true if the caller must start a task to serve the queue.
@@ -79,20 +90,24 @@ impl GroupQueues {
     pub fn pop(&self, id: QueueId) -> Option<(Vec<(Pending, VerdictSender)>, bool)> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(&id)?;
-        let mut group = vec![];
+        let mut group: Vec<(Pending, VerdictSender)> = vec![];
         let mut bytes = 0;
         let mut micros = 0;
         while let Some(next) =
             queue.waiting.first_entry().filter(|_| group.len() < GROUP_MEMBERS_MAX)
         {
-            let (Pending { member, .. }, sender) = next.get();
+            let (Pending { member, was_aborted, .. }, sender) = next.get();
             if sender.is_closed() {
                 next.remove();
                 continue;
             }
             bytes += member.bytes();
             micros += member.run.as_ref().map_or(0, |run| u128::from(run.micros));
-            if !group.is_empty() && (bytes > GROUP_BYTES_MAX || micros > LOG_WORK.as_micros()) {
+            let is_full = bytes > GROUP_BYTES_MAX || micros > LOG_WORK.as_micros();
+            if group
+                .first()
+                .is_some_and(|(first, _)| is_full || (first.was_aborted && !was_aborted))
+            {
                 break;
             }
             group.push(next.remove());

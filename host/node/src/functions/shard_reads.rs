@@ -23,8 +23,9 @@ use futures::future::try_join_all;
 use tokio::time::timeout;
 
 use crate::functions::guest_threads::Slot;
+use crate::functions::runner::FunctionRunner;
 use crate::functions::scheduler::Permit;
-use crate::limits::{LOG_WORK, PREPARE_WAIT};
+use crate::limits::{BATCH_LOCK_WAIT, LOG_WORK, PREPARE_WAIT, REQUEST_ROUND_TRIPS};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::reads::{Snapshot, no_response};
 use crate::replica::{Replica, failed};
@@ -62,14 +63,15 @@ struct Found {
 }
 
 /// Runs `work` on a guest thread. `home` is the coordinator's shard. The `permit` is released
-/// early if a read is slow.
-pub async fn with_shards<T: Send + 'static>(
-    node: &Arc<LocalNode>,
+/// early if the thread or a read is slow to arrive.
+pub async fn with_shards<'a, T: Send + 'static>(
+    runner: &FunctionRunner,
     home: &Replica,
-    (slot, permit): (Slot<'_>, Option<Permit>),
+    (slot, permit): (impl Future<Output = Slot<'a>>, Option<Permit>),
     state: ReadState<'_>,
     work: impl FnOnce(&ShardReads<'_>) -> T + Send + 'static,
 ) -> Result<T, ErrorReply> {
+    let node = &runner.node;
     let functions = node.functions().clone();
     let local = match &state {
         ReadState::AtLeast(revisions) if !cfg!(madsim) => Some((node.clone(), revisions.clone())),
@@ -77,14 +79,8 @@ pub async fn with_shards<T: Send + 'static>(
     };
     let permit = &Mutex::new(permit);
     let state = &state;
-    let serve = |need| async move {
-        let mut found = pin!(serve(node, home, state, need));
-        if let Ok(found) = timeout(LOG_WORK, &mut found).await {
-            return found;
-        }
-        drop(permit.lock().take());
-        found.await
-    };
+    let slot = release_if_slow(permit, slot).await;
+    let serve = |need| release_if_slow(permit, serve(runner, home, state, need));
     let work = move |ask: &dyn Fn(Need) -> Option<Result<Found, ErrorReply>>| {
         let (error, suspended) = Default::default();
         work(&ShardReads { functions, local, ask, error, suspended })
@@ -178,7 +174,7 @@ impl Components for ShardReads<'_> {
 }
 
 async fn serve(
-    node: &LocalNode,
+    runner: &FunctionRunner,
     home: &Replica,
     state: &ReadState<'_>,
     need: Need,
@@ -189,18 +185,19 @@ async fn serve(
             Ok(Found { component: component.map_err(failed)?, ..Found::default() })
         }
         Need::Records(fetches) => {
-            let all = fetches.into_iter().map(|(shard, it)| fetch(node, state, shard, it));
+            let all = fetches.into_iter().map(|(shard, it)| fetch(runner, state, shard, it));
             Ok(Found { records: try_join_all(all).await?, ..Found::default() })
         }
     }
 }
 
 async fn fetch(
-    node: &LocalNode,
+    runner: &FunctionRunner,
     state: &ReadState<'_>,
     shard: ShardId,
     fetch: Fetch,
 ) -> Result<Fetched, ErrorReply> {
+    let node = &*runner.node;
     let revisions = match state {
         ReadState::Snapshot(snapshot) => return snapshot.read(node, shard, fetch).await,
         ReadState::AtLeast(revisions) => revisions,
@@ -208,10 +205,32 @@ async fn fetch(
     if let Some(fetched) = fetch_local(node, revisions, shard, &fetch) {
         return Ok(fetched);
     }
-    match send_to_leader(node, shard, LeaderRequest::Fetch(fetch), PREPARE_WAIT).await {
-        Some(LeaderReply::Fetched(fetched)) => Ok(fetched),
-        _ => Err(no_response(shard)),
+    let unresponsive = &runner.groups.unresponsive;
+    let reply = send_to_leader(node, shard, LeaderRequest::Fetch(fetch), PREPARE_WAIT);
+    // Calls that need a failed shard must not occupy all threads.
+    let reply = if unresponsive.lock().contains(&shard) {
+        timeout(node.timing().allow(2 * BATCH_LOCK_WAIT, REQUEST_ROUND_TRIPS), reply)
+            .await
+            .ok()
+            .flatten()
+    } else {
+        reply.await
+    };
+    let Some(LeaderReply::Fetched(fetched)) = reply else {
+        unresponsive.lock().insert(shard);
+        return Err(no_response(shard));
+    };
+    unresponsive.lock().remove(&shard);
+    Ok(fetched)
+}
+
+async fn release_if_slow<T>(permit: &Mutex<Option<Permit>>, wait: impl Future<Output = T>) -> T {
+    let mut wait = pin!(wait);
+    if let Ok(done) = timeout(LOG_WORK, &mut wait).await {
+        return done;
     }
+    drop(permit.lock().take());
+    wait.await
 }
 
 fn fetch_local(

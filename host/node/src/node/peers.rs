@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{LayoutId, ShardId};
 use aspen_net::PeerId;
-use aspen_protocol::{Consistency, ErrorReply};
+use aspen_protocol::ErrorReply;
 use aspen_store::{LogId, Raft, TypeConfig};
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
@@ -185,10 +185,11 @@ async fn dispatch_leader(
             }
         }
         LeaderRequest::Snapshot(step) => {
-            replica.ready(Consistency::Linearizable).await?;
             match Box::pin(reads::run_snapshot_step(node, replica, step)).await {
                 // The client would mistake this for a redirect for the coordinator's shard.
-                Err(ErrorReply::NotLeader { .. }) => LeaderReply::Unavailable,
+                Err(ErrorReply::NotLeader { .. } | ErrorReply::OutcomeUnknown) => {
+                    LeaderReply::Unavailable
+                }
                 result => LeaderReply::Snapshot(result),
             }
         }

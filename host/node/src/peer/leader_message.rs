@@ -69,24 +69,17 @@ pub struct ChangedKeys {
 /// A step in reading a snapshot (`reads/snapshot.rs`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SnapshotStep {
-    /// Return the entry time and the revision.
+    /// Return the latest commit time and the revision.
     Begin,
-    /// Serve a get or a scan as of `time`. A historical read first advances the shard past `time`.
+    /// Serve a get or a scan as of `time`. A client has chosen a historical one.
     Read { time: Timestamp, is_historical: bool, fetch: Fetch },
-    /// Check that no revision after `after` has a timestamp up to `time`.
-    Validate { time: Timestamp, after: Revision },
 }
 
 /// The result of a [`SnapshotStep`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SnapshotReply {
     Started(Timestamp, Revision),
-    /// `validate_after` is set if the shard could still commit at the snapshot's time.
-    Read {
-        fetched: Fetched,
-        validate_after: Option<Revision>,
-    },
-    Validated(bool),
+    Read(Fetched),
 }
 
 /// A step in opening a view, sent to a shard's leader.

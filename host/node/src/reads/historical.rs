@@ -92,7 +92,7 @@ pub async fn undo(
 }
 
 /// Waits until all changes to `range` up to `time` are applied.
-async fn wait_until_applied(
+pub async fn wait_until_applied(
     node: &LocalNode,
     replica: &Replica,
     range: &KeyRange,

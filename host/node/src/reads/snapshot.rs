@@ -1,20 +1,15 @@
-//! [`Snapshot`]: MVCC reads of several shards at one recent timestamp, for cross-shard queries.
+//! [`Snapshot`]: historical reads of several shards at one timestamp, for cross-shard queries.
 //!
 //! ```text
 //!            s1 (busy)                      s2 (idle)
-//! Begin      entry time 70                  entry time 12            T = 70
-//! Read       at 75: undo the later changes  at 12: could still commit at T
-//! Validate   not needed                     nothing committed at or before T since the read?
+//! Begin      last commit at 70              last commit at 12         T = 70
+//! Read       at 75: undo the later changes  at 12: append an entry to pass T
 //! ```
 //!
-//! Guarantees that validated reads show exactly the transactions that have a timestamp up to T and
-//! were decided by the end of the last read. These include every write acknowledged before Begin.
-//! Each of them is prepared on all its shards by then, and both Read and Validate wait for prepared
-//! writers. A shard whose entry time has passed T prepares no more of them (`historical.rs`).
-//!
-//! No step takes a lock, pauses apply or appends an entry. A read moves the leader's clock past T,
-//! so only entries that were already in flight can fail the validation, and repeating the reads at
-//! the same T succeeds. Safety does not depend on any clock.
+//! Guarantees that the reads show exactly the transactions that have a timestamp up to T. These
+//! include every write acknowledged before Begin. No step takes a lock or pauses apply. Once a
+//! shard has passed T, any of its replicas can serve a read without a quorum. Out of scope: why a
+//! historical read is consistent (`historical.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,20 +18,15 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::cross_shard::{Fetch, Fetched};
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::view::At;
-use aspen_protocol::ErrorReply;
-use aspen_store::{PinnedView, Runtime};
+use aspen_protocol::{Consistency, ErrorReply};
 use futures::future::try_join_all;
-use openraft::async_runtime::AsyncRuntime;
 
-use crate::cross_shard::wait_for_writers;
 use crate::limits::PREPARE_WAIT;
 use crate::peer::{LeaderReply, LeaderRequest, SnapshotReply, SnapshotStep};
-use crate::reads::changes::compacted;
-use crate::reads::historical::{historical, undo};
+use crate::reads::historical::{undo, wait_until_applied};
 use crate::replica::{Replica, failed};
-use crate::replication::{LocalNode, send_to_leader};
+use crate::replication::{LocalNode, local_replica, send_to_leader};
 
 /// The coordinator's side of a snapshot. The shards keep no state for it.
 pub struct Snapshot {
@@ -44,8 +34,6 @@ pub struct Snapshot {
     pub is_historical: bool,
     /// For each shard, a revision up to which all changes are included. Empty if historical.
     pub included: BTreeMap<ShardId, Revision>,
-    /// The shards to validate, each with its revision before its first read.
-    unvalidated: Mutex<BTreeMap<ShardId, Revision>>,
 }
 
 impl Snapshot {
@@ -64,10 +52,9 @@ impl Snapshot {
         Ok(Self { is_historical: false, included, ..Self::historical(time.unwrap_or_default()) })
     }
 
-    /// Returns a snapshot at a time that a client chose. Its reads are repeatable, which may take
-    /// a log entry on an idle shard.
+    /// Returns a snapshot at a time that a client chose.
     pub fn historical(time: Timestamp) -> Self {
-        Self { time, is_historical: true, included: BTreeMap::new(), unvalidated: Mutex::default() }
+        Self { time, is_historical: true, included: BTreeMap::new() }
     }
 
     /// Serves a get or a scan.
@@ -77,96 +64,64 @@ impl Snapshot {
         shard: ShardId,
         fetch: Fetch,
     ) -> Result<Fetched, ErrorReply> {
-        let step = SnapshotStep::Read { time: self.time, is_historical: self.is_historical, fetch };
-        let SnapshotReply::Read { fetched, validate_after } = send(node, shard, step).await? else {
-            return Err(no_response(shard));
-        };
-        if let Some(revision) = validate_after {
-            self.unvalidated().entry(shard).or_insert(revision);
+        let Self { time, is_historical, .. } = *self;
+        if !is_historical
+            && let Ok(replica) = local_replica(node, shard)
+            && let Some(fetched) = read_unchanged(&replica, time, &fetch)?
+        {
+            return Ok(fetched);
         }
-        Ok(fetched)
-    }
-
-    /// Returns true if the reads since the last call are consistent. Otherwise, repeat them.
-    pub async fn validate(&self, node: &LocalNode) -> Result<bool, ErrorReply> {
-        let time = self.time;
-        let shards = std::mem::take(&mut *self.unvalidated());
-        let validate = |(shard, after)| send(node, shard, SnapshotStep::Validate { time, after });
-        let replies = try_join_all(shards.into_iter().map(validate)).await?;
-        let is_valid = replies.iter().all(|reply| matches!(reply, SnapshotReply::Validated(true)));
-        Ok(is_valid || is_injected(Bug::UnvalidatedSnapshot))
-    }
-
-    fn unvalidated(&self) -> MutexGuard<'_, BTreeMap<ShardId, Revision>> {
-        self.unvalidated.lock()
+        match send(node, shard, SnapshotStep::Read { time, is_historical, fetch }).await? {
+            SnapshotReply::Read(fetched) => Ok(fetched),
+            SnapshotReply::Started(..) => Err(no_response(shard)),
+        }
     }
 }
 
-/// Runs a step on a leader that is ready for a linearizable read.
+/// Runs a step on a shard's leader.
 pub async fn run_snapshot_step(
     node: &LocalNode,
     replica: &Replica,
     step: SnapshotStep,
 ) -> Result<SnapshotReply, ErrorReply> {
-    match step {
-        SnapshotStep::Begin => {
-            let header = replica.reader.status().header;
-            Ok(SnapshotReply::Started(header.clock, header.revision))
-        }
-        SnapshotStep::Read { time, is_historical, fetch } => {
-            read(node, replica, time, is_historical, fetch).await
-        }
-        SnapshotStep::Validate { time, after } => {
-            wait_for_writers(node, replica, &KeyRange::all()).await?;
-            let reader = replica.reader.clone();
-            let search = move || {
-                let mut is_valid = true;
-                let read = reader.changes(after, &mut |set| {
-                    is_valid &= set.time > time;
-                    is_valid
-                });
-                read.map_err(failed)?.map_err(compacted).map(|_| SnapshotReply::Validated(is_valid))
-            };
-            let panicked = |_| ErrorReply::Failed { reason: "panic during a validation".into() };
-            Runtime::spawn_blocking(search).await.map_err(panicked)?
-        }
-    }
-}
-
-async fn read(
-    node: &LocalNode,
-    replica: &Replica,
-    time: Timestamp,
-    is_historical: bool,
-    fetch: Fetch,
-) -> Result<SnapshotReply, ErrorReply> {
+    let SnapshotStep::Read { time, is_historical, fetch } = step else {
+        replica.ready(Consistency::Linearizable).await?;
+        let status = replica.reader.status();
+        let time = status.header.committed.max(status.change_log.horizon_time);
+        return Ok(SnapshotReply::Started(time, status.header.revision));
+    };
     let (range, keys) = match &fetch {
         Fetch::Keys(keys) => (span(keys), Some(BTreeSet::from_iter(keys.iter().cloned()))),
         Fetch::Page { range, .. } => (range.clone(), None),
     };
-    let read =
-        |view: PinnedView| view.read(|view, header| fetch.read(view, header)).map_err(failed);
-    if is_historical {
-        let fetched = read(historical(node, replica, range, At::Time(time)).await?)?;
-        return Ok(SnapshotReply::Read { fetched, validate_after: None });
+    if !is_historical {
+        // Another shard has reached this time, so it needs no bound.
+        replica.follow(time.after(1), Duration::MAX);
     }
-    // Another shard has reached this time, so it needs no bound.
-    replica.follow(time.after(1), Duration::MAX);
-    let before = replica.reader.status().header;
-    if before.prepared > 0 && !is_injected(Bug::SnapshotIgnoresLocks) {
-        wait_for_writers(node, replica, &range).await?;
+    wait_until_applied(node, replica, &range, time).await?;
+    if !is_historical && let Some(fetched) = read_unchanged(replica, time, &fetch)? {
+        return Ok(SnapshotReply::Read(fetched));
     }
-    let mut fetched =
-        replica.reader.read_cached(|view, header| fetch.read(view, header)).map_err(failed)?;
-    if fetched.at.1 > time {
-        let is_wanted = move |key: &Key| match &keys {
-            Some(keys) => keys.contains(key),
-            None => range.contains(key.as_bytes()),
-        };
-        fetched = read(undo(replica, is_wanted, At::Time(time)).await?)?;
-    }
-    let validate_after = (before.clock <= time).then_some(before.revision);
-    Ok(SnapshotReply::Read { fetched, validate_after })
+    let is_wanted = move |key: &Key| match &keys {
+        Some(keys) => keys.contains(key),
+        None => range.contains(key.as_bytes()),
+    };
+    let view = undo(replica, is_wanted, At::Time(time)).await?;
+    view.read(|view, header| fetch.read(view, header)).map(SnapshotReply::Read).map_err(failed)
+}
+
+/// Reads a replica's current state if that is exactly its state at `time`.
+fn read_unchanged(
+    replica: &Replica,
+    time: Timestamp,
+    fetch: &Fetch,
+) -> Result<Option<Fetched>, ErrorReply> {
+    let fetched = replica.reader.read_cached(|view, header| {
+        let is_free = header.prepared == 0 || is_injected(Bug::SnapshotIgnoresLocks);
+        let is_exact = is_free && (header.committed..header.clock).contains(&time);
+        is_exact.then(|| fetch.read(view, header)).transpose()
+    });
+    fetched.map_err(failed)
 }
 
 /// Returns the range from the lowest of the keys to the highest.

@@ -5,11 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use aspen_core::ids::{Timestamp, TxnId};
+use aspen_core::ids::{Owner, Timestamp, TxnId};
 use aspen_core::sync::Mutex;
 use aspen_core::two_phase::Locks;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::limits::LOCK_OVERTAKES_MAX;
 
@@ -19,11 +21,19 @@ pub type WaiterId = (Timestamp, u64);
 /// The blocked requests of one replica.
 #[derive(Default)]
 pub struct LockWaiters {
-    /// The attempt that each request last waited for, and how often a younger one has blocked it.
-    blocked: Mutex<BTreeMap<WaiterId, (TxnId, u32)>>,
+    blocked: Mutex<BTreeMap<WaiterId, Blocked>>,
     count: AtomicU64,
     /// Signaled when a request has had its retry.
     pub retried: Notify,
+}
+
+struct Blocked {
+    by: TxnId,
+    /// The owner of that attempt, unless it had already finished.
+    owner: Option<Owner>,
+    /// How often a younger attempt has blocked the request.
+    overtakes: u32,
+    deadline: Option<Instant>,
 }
 
 impl LockWaiters {
@@ -33,10 +43,11 @@ impl LockWaiters {
     }
 
     /// Records that a request waits for an attempt.
-    pub fn block(&self, id: WaiterId, by: TxnId) {
+    pub fn block(&self, id: WaiterId, by: TxnId, owner: Option<Owner>) {
         let mut blocked = self.blocked.lock();
-        let overtakes = blocked.get(&id).map_or(0, |it| it.1 + u32::from(by.started > id.0));
-        blocked.insert(id, (by, overtakes));
+        let overtakes =
+            blocked.get(&id).map_or(0, |it| it.overtakes + u32::from(by.started > id.0));
+        blocked.insert(id, Blocked { by, owner, overtakes, deadline: None });
         self.retried.notify_waiters();
     }
 
@@ -46,12 +57,22 @@ impl LockWaiters {
         self.retried.notify_waiters();
     }
 
-    /// True if a request that is older than `priority` is about to retry, or needs several locks
-    /// that are never free at the same time.
-    pub fn is_ahead_of(&self, priority: Timestamp, locks: &Locks) -> bool {
-        let blocked = self.blocked.lock();
-        let mut older = blocked.range(..(priority, 0)).map(|(_, waiter)| waiter);
-        older
-            .any(|(by, overtakes)| locks.prepared(by).is_none() || *overtakes >= LOCK_OVERTAKES_MAX)
+    /// Returns until when an attempt of `owner` waits for a request that is older than `priority`.
+    /// That request is about to retry, or needs several locks that are never free together. It
+    /// gets `limit` for each retry, and delays only the owner that has blocked it.
+    pub fn ahead_until(
+        &self,
+        priority: Timestamp,
+        owner: Owner,
+        locks: &Locks,
+        limit: Duration,
+    ) -> Option<Instant> {
+        let now = Instant::now();
+        let mut blocked = self.blocked.lock();
+        let older = blocked.range_mut(..(priority, 0)).map(|(_, waiter)| waiter);
+        let ahead = older
+            .filter(|it| it.owner.is_none_or(|it| it == owner))
+            .filter(|it| locks.prepared(&it.by).is_none() || it.overtakes >= LOCK_OVERTAKES_MAX);
+        ahead.map(|it| *it.deadline.get_or_insert(now + limit)).max().filter(|it| *it > now)
     }
 }

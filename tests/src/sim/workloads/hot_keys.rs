@@ -46,7 +46,8 @@ pub async fn prepare(client: &Client, site: &Site<'_>) {
 pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = (0..WORKERS).map(|number| {
         site.client(move |worker| async move {
-            join_all((0..LANES).map(|lane| work(&worker, number, name(number * LANES + lane)))).await;
+            join_all((0..LANES).map(|lane| work(&worker, number, name(number * LANES + lane))))
+                .await;
         })
     });
     // A lost message delays one request by a timeout, while its rivals continue.
@@ -56,7 +57,9 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
             let keys = Vec::from_iter(payees().chain([HOT.into()]).map(|name| key(&name)));
             let all = retry_until_ok(|| client.get_many(keys.clone(), Default::default())).await;
             let cents = all.records.iter().flatten().map(|record| {
-                u64::from_le_bytes(record.value.as_bytes().try_into().expect("a balance has 8 bytes"))
+                u64::from_le_bytes(
+                    record.value.as_bytes().try_into().expect("a balance has 8 bytes"),
+                )
             });
             assert_eq!(cents.sum::<u64>(), CENTS, "money: in the hot accounts");
             for is_far in [true, false].into_iter().filter(|_| is_reliable) {
@@ -113,8 +116,12 @@ async fn check_progress(client: &Client, is_far: bool) {
     let rivals = (0..ACCOUNTS).map(|account| async move {
         while !is_done.load(Relaxed) {
             sleep(std::time::Duration::from_micros(rand::random_range(0..2_000))).await;
-            let count = overtakes.fetch_add(transfer(!is_far, account).await.is_ok().into(), Relaxed);
-            assert!(count < OVERTAKES_MAX * ACCOUNTS, "liveness: a call starves, cross-shard: {is_far}");
+            let count =
+                overtakes.fetch_add(transfer(!is_far, account).await.is_ok().into(), Relaxed);
+            assert!(
+                count < OVERTAKES_MAX * ACCOUNTS,
+                "liveness: a call starves, cross-shard: {is_far}"
+            );
         }
     });
     let victim = async {

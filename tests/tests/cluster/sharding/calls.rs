@@ -12,8 +12,8 @@ use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
 use aspen_tests::guests::component;
 use futures::future::{join, join_all};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use proptest::strategy::{Strategy, ValueTree};
+use proptest::test_runner::TestRunner;
 
 // Operations of `run` in examples/crossing.
 const GET: u32 = 0;
@@ -64,8 +64,8 @@ fn far(client: &Client) -> u32 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_programs_have_the_same_results_errors_and_fuel_on_any_shard_count() {
-    let mut random = StdRng::seed_from_u64(87);
-    let mut pick = |count| random.random_range(0..count);
+    let mut random = TestRunner::deterministic();
+    let mut pick = |count: u32| (0..count).new_tree(&mut random).unwrap().current();
     let mut programs = vec![];
     for _ in 0..250 {
         let home = pick(8);
@@ -154,7 +154,8 @@ async fn members_of_a_group_keep_their_own_outcomes_quotas_keys_and_causes() {
     client.admin().set_quota(&prefix, Some(limit)).await.unwrap();
     let order = async |at: u32| {
         let id = at / 2;
-        let steps = [[ADD, 0, 0], [ADD, far, id], [if id.is_multiple_of(4) { FAIL } else { GET }, 0, 0]];
+        let steps =
+            [[ADD, 0, 0], [ADD, far, id], [if id.is_multiple_of(4) { FAIL } else { GET }, 0, 0]];
         run(&client.with_idempotency_key(id.to_string()).unwrap(), 0, &steps).await
     };
     let results = join_all((0..80).map(order)).await;
@@ -167,7 +168,9 @@ async fn members_of_a_group_keep_their_own_outcomes_quotas_keys_and_causes() {
     let mut watch = client.watch(KeyRange::prefix("k/{0}/"), options).await.unwrap();
     let mut ids = BTreeSet::new();
     for _ in 0..20 {
-        let Cause::CrossShard { txn, function, .. } = watch.recv().await.unwrap().cause else { panic!() };
+        let Cause::CrossShard { txn, function, .. } = watch.recv().await.unwrap().cause else {
+            panic!()
+        };
         assert!(ids.insert(txn) && function.unwrap().1 == "run");
     }
     cluster.stop().await;
@@ -185,7 +188,8 @@ async fn call_never_sees_an_unassigned_revision_of_another_call() {
 #[tokio::test(flavor = "multi_thread")]
 async fn indexes_sums_and_loops_work_on_32_shards() {
     let (cluster, client) = start(1, 32).await;
-    join_all((0..300).map(async |flight| call(&client, "book", &[flight, flight % 5, 3]).await)).await;
+    join_all((0..300).map(async |flight| call(&client, "book", &[flight, flight % 5, 3]).await))
+        .await;
     assert_eq!(call(&client, "flights", &[0]).await, 180);
     assert_eq!(call(&client, "sums", &[300]).await, 900);
     for passenger in 0..12 {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aspen_client::{
-    Client, Error, ErrorKind, KeyRange, OperationResult, Options, Read, Refusal,
-    ScanOptions, Val, Value, WriteCommand, WriteOp, ttl,
+    Client, Error, ErrorKind, KeyRange, OperationResult, Options, Read, Refusal, ScanOptions, Val,
+    Value, WriteCommand, WriteOp, ttl,
 };
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::Key;

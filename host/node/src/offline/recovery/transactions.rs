@@ -68,15 +68,18 @@ pub(super) async fn resolve(
     functions: &dyn Functions,
 ) -> io::Result<Vec<InDoubtTransaction>> {
     let mut prepares = vec![];
+    let mut pending = BTreeSet::new();
     let mut extents = BTreeMap::new();
     for (at, RecoveredShard { shard, time, is_complete, state, .. }) in shards.iter().enumerate() {
         let prepared = state.resident().locks.all_prepared();
         prepares.extend(prepared.map(|(txn, prepare)| (at, *txn, prepare.prepare_id)));
+        // A reservation has nothing to commit.
+        let voted = state.resident().locks.all_prepared().filter(|(_, held)| held.is_prepared());
+        pending.extend(voted.map(|(txn, _)| (*txn, *shard)));
         let last_prepare_id = state.header().last_prepare_id;
         extents.insert(*shard, Extent { time: *time, last_prepare_id, is_complete: *is_complete });
     }
     let extent = |shard: ShardId| extents.get(&shard).copied().unwrap_or_default();
-    let pending = prepares.iter().map(|(at, txn, _)| (*txn, shards[*at].shard)).collect();
     let mut evidence = Evidence::default();
     for RecoveredShard { shard, log, state, .. } in shards.iter_mut() {
         for (txn, decision) in state.resident().locks.all_decided() {
@@ -195,7 +198,8 @@ impl Evidence {
         decision: Option<&Decision>,
     ) -> Option<Finish> {
         let logged = self.decided.get(&txn).filter(|_| self.forgotten.contains(&txn));
-        if let Some(decision) = decision.or(logged) {
+        // Settling a leftover lock of a discarded commit records an abort.
+        if let Some(decision) = logged.or(decision) {
             return Some(decision.finish(txn, shard, prepare_id));
         }
         let (finish, applied_by) = self.finished.get(&txn)?;
