@@ -248,6 +248,10 @@ fn documents_on_data() -> Vec<Phrase> {
         ("or conflict can return | {}:", vec![bytes(RESULTS_BYTES_MAX)]),
         ("a transaction's range reads can scan | {} |", vec![n(RANGE_READ_KEYS_MAX)]),
         ("than the last {} deletions", vec![n(TOMBSTONES_MAX)]),
+        (
+            "{} gets, scans and scanned keys; {} of keys and range bounds; {} of records",
+            vec![n(CALL_READS_MAX), bytes(CALL_READ_KEYS_BYTES_MAX), bytes(CALL_READ_BYTES_MAX)],
+        ),
         ("| keys per lease | {} |", vec![n(LEASE_KEYS_MAX)]),
         ("| leases and TTLs per shard | {} |", vec![n(LEASES_MAX)]),
         ("in-flight requests per client, per shard | {}, and", vec![n(SESSION_WINDOW)]),

@@ -50,8 +50,10 @@ const TABLES: &str = "--workload tables --nodes 3 --shards 2 --loss 0.002";
 /// The arguments for the workload of cross-shard queries.
 const QUERIES: &str = "--workload queries --nodes 3 --shards 8 --loss 0.002";
 
-/// The arguments for the workload of idempotency keys.
+/// The arguments under which no call on a hot key may starve.
 const HOT_KEYS: &str = "--workload hotkeys --nodes 3 --shards 4 --loss 0";
+
+/// The arguments for the workload of idempotency keys.
 const IDEMPOTENCY: &str = "--workload idempotency --nodes 3 --shards 3 --loss 0.002";
 
 /// The arguments for the workload of live queries. Each node lacks replicas of some shards.

@@ -3,7 +3,7 @@
 //! Guarantees that `free + reserved + sold` equals the quantity restocked and that nothing is sold
 //! twice. Reservations expire by log time, which is identical on every replica. An expired
 //! reservation cannot be confirmed, and its units go to the next one. Out of scope: multi-item
-//! orders; a caller can reserve each item with `--cross-shard`.
+//! orders, which need a cross-shard function.
 
 use aspen_guest::{Table, context};
 

@@ -7,7 +7,6 @@
 mod escape;
 mod internal;
 mod pattern;
-mod range_set;
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -25,7 +24,6 @@ pub use escape::{EscapeError, escape, read_escape, unescape};
 pub(crate) use internal::{DUE_INDEX, INTERNAL_PREFIX, USAGE};
 pub use internal::{INTERNAL_KEY_MESSAGE, Kind, is_internal};
 pub use pattern::{Pattern, PatternError};
-pub use range_set::RangeSet;
 
 /// A key: 1 to 1,024 arbitrary bytes.
 #[derive(Clone, Eq, PartialOrd, Ord, Deserialize)]

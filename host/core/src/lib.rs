@@ -90,6 +90,7 @@ pub mod error_text;
 pub mod panic;
 pub mod sync;
 pub mod key;
+pub mod range_set;
 pub mod ids;
 pub mod val;
 pub mod codec;

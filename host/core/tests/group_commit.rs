@@ -236,7 +236,8 @@ proptest! {
         let put = |number| WriteOp::set(key(number), Value::new([0; 700]).unwrap());
         let mut world = world();
         let write = |world: &mut World, number| {
-            world.one(router().shard(&[number]).get(), Command::Transact(Transact::writes([put(number)])));
+            let shard = router().shard(&[number]).get();
+            world.one(shard, Command::Transact(Transact::writes([put(number)])));
         };
         stored.iter().for_each(|number| write(&mut world, *number));
         let mut versions = BTreeMap::from_iter(stored.iter().map(|number| (*number, 1)));

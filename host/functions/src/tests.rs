@@ -50,7 +50,7 @@ impl Guest {
             component: self.component,
             function,
             args: &encode_vals(&[Val::U64(number), text]).unwrap(),
-            key: b"k",
+            key: b"",
             shard: Some(ShardId::new(0)),
             router: ShardRouter::new(1).unwrap(),
             revision: Some(Revision::new(number + 1)),

@@ -126,8 +126,6 @@ impl<'a> Redactor<'a> {
         match outcome {
             Outcome::Refused(refusal) => self.refusal(refusal),
             Outcome::Faulted { fault, .. } if !self.deploys => self.fault(fault),
-            // The conflicts of a cross-shard call include keys read by the function as well as keys
-            // read by the caller.
             Outcome::Conflict { conflicts, .. } => {
                 conflicts.retain(|conflict| self.grant.read(&conflict.key).is_ok());
             }

@@ -6,8 +6,8 @@
 //! last shard    prepare                                   decide before T   query reads: the key
 //! ```
 //!
-//! Checks that the query still sees each transaction on both shards or on neither, which only the
-//! snapshot's validation ensures. Random workloads almost never produce this order. Two more checks
+//! Checks that the query still sees each transaction on both shards or on neither, because each
+//! shard first passes its time. Random workloads almost never produce this order. Two more checks
 //! force other rare orders: a conflict on the fast shard, and a scan that reaches one shard late.
 
 use std::time::{Duration, SystemTime};

@@ -36,10 +36,10 @@ pub struct Call {
     #[arg(allow_negative_numbers = true)]
     pub args: Vec<String>,
     /// Routing key, for a function that does not declare its routing. The function runs on this
-    /// key's shard and can access only that shard.
+    /// key's shard and can access only its tag, unless it is cross-shard.
     #[arg(long, allow_negative_numbers = true, value_parser = key)]
     pub key: Option<Key>,
-    /// Allow access to keys on any shard. This is slower because it uses a cross-shard transaction.
+    /// Allow access to keys with any tag, as if the function were declared cross-shard.
     #[arg(long)]
     pub cross_shard: bool,
     /// Run the call without committing. Print its result, the keys and versions it read, its writes
@@ -74,7 +74,7 @@ pub struct Query {
     #[arg(allow_negative_numbers = true)]
     pub args: Vec<String>,
     /// Routing key, for a function that does not declare its routing. The function runs on this
-    /// key's shard and can read only that shard.
+    /// key's shard and can read only its tag, unless it is cross-shard.
     #[arg(long, allow_negative_numbers = true, value_parser = key)]
     pub key: Option<Key>,
     /// Allow reads on any shard. The function sees one snapshot of all shards.

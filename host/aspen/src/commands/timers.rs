@@ -137,9 +137,9 @@ async fn set(client: &Client, options: &Set) -> Result<(), Failure> {
         }
     };
     let (component, args) = parse(client, RunMode::Call, component, function, args).await?;
-    // A function without a declaration has no route, and accepts any name.
+    // A function without a tag has no route or is routed by its own name, and accepts any timer.
     if let Ok(route) = client.route(&component, function, &args).await
-        && !route.cross_shard
+        && !route.key.as_bytes().starts_with(format!("{{{function}/").as_bytes())
         && tag(route.key.as_bytes()) != tag(name.as_bytes())
     {
         let message = format!("the name must have the call's tag, as in {}/timer", route.key);

@@ -2,7 +2,7 @@
 //!
 //! Guarantees that no call is reported twice, even across leader changes, because positions are log
 //! indexes. A replica's call log is bounded and starts empty when it opens, so lines may be lost.
-//! Out of scope: cross-shard calls, queries, and dry runs, which return their own lines.
+//! Out of scope: queries, and dry runs, which return their own lines.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -29,7 +29,7 @@ const ROUTES_MAX: usize = 4;
 pub struct Route {
     /// The routing key.
     pub key: Key,
-    /// True if the function may access any shard.
+    /// True if the function may access any tag.
     pub cross_shard: bool,
     /// True if the function can run as a query.
     pub read_only: bool,
@@ -45,7 +45,7 @@ pub struct Invocation {
     pub args: Vec<Val>,
     /// The routing key, or `None` to follow the function's declaration.
     pub key: Option<Vec<u8>>,
-    /// True to allow access to any shard even if the function does not declare it.
+    /// True to allow access to any tag even if the function does not declare it.
     pub cross_shard: bool,
 }
 

@@ -114,15 +114,11 @@ impl Tables<'_> {
         timers: &mut Vec<String>,
     ) -> Result<(), Error> {
         let migrates = changes.iter().any(|change| matches!(change, Change::Migrate(_)));
-        let global = changes.iter().find_map(|change| match change {
-            Change::AddIndex(index) if index.global => Some(&index.name),
-            _ => None,
-        });
-        let Some(target) = target.as_ref().filter(|_| migrates || global.is_some()) else {
+        let Some(target) = target.as_ref().filter(|_| migrates) else {
             return Ok(());
         };
         let table = &target.name;
-        if migrates && canary.is_some() {
+        if canary.is_some() {
             return Err(Error::precondition(format!(
                 "a canary cannot migrate table {table}: the current component could not read the \
                  migrated rows"
@@ -157,19 +153,12 @@ impl Tables<'_> {
             }
         }
         let outdated = list(aliases(&|schema| schema.version < target.version));
-        if let Some(others) = outdated.filter(|_| migrates && !allow.breaking) {
+        if let Some(others) = outdated.filter(|_| !allow.breaking) {
             objections.push(format!(
                 "migrating table {table} would break alias {others}; confirm with \
                  --allow-breaking, and then deploy each of them with version {}",
                 target.version
             ));
-        }
-        if let Some(index) = global {
-            let reason = format!("it fails if it changes the global index {index} of {table}");
-            for user in aliases(&|_| true).into_iter().chain([alias]) {
-                let component = ComponentRef::Name(user.clone());
-                timers.extend(self.find_timers(component, &|_| Some(reason.clone())).await?);
-            }
         }
         timers.extend(self.pinned_timers(alias, table).await?);
         Ok(())

@@ -108,7 +108,7 @@ impl<T: FromPayload, E: FromPayload + Debug + 'static> Call<T, E> {
         self.call_if(vec![]).await
     }
 
-    /// Runs the call if all `reads`, which must be on its shard, are still valid; see
+    /// Runs the call if all `reads` are still valid; see
     /// [`Client::call_if`]. Otherwise returns a conflict without running the function.
     pub async fn call_if(self, reads: Vec<Read>) -> Result<TypedReply<T>, TypedCallError<E>> {
         self.typed(self.invocation.call(&self.client, reads).await, true)

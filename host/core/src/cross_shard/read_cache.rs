@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Revision, ShardId, Timestamp};
-use crate::key::{Key, KeyRange, RangeSet};
+use crate::key::{Key, KeyRange};
 use crate::limits::{CHANGE_OVERHEAD_BYTES, READ_CACHE_BYTES_MAX, SCAN_PAGE_BYTES};
 use crate::placement::ShardRouter;
+use crate::range_set::RangeSet;
 use crate::state::Header;
 use crate::view::{Components, HostError, Record, View};
 

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cross_shard::group::Group;
 use crate::cross_shard::read_cache::{ReadCache, Source};
 use crate::ids::{Revision, ShardId, Timestamp};
-use crate::key::{Key, KeyRange, RangeSet};
+use crate::key::{Key, KeyRange};
 use crate::limits::READ_AHEAD_BYTES;
+use crate::range_set::RangeSet;
 use crate::two_phase::RangeDigest;
 use crate::view::{Components, HostError, Record, View};
 

@@ -118,7 +118,7 @@ impl fmt::Display for GuestFault {
             Self::TooManyReads => write!(
                 f,
                 "exceeded the limits of a cross-shard call: {CALL_READS_MAX} reads, \
-                 {CALL_READ_KEYS_BYTES_MAX} bytes of keys and {CALL_READ_BYTES_MAX} bytes of records"
+                 {CALL_READ_KEYS_BYTES_MAX} bytes of keys and {CALL_READ_BYTES_MAX} of records"
             ),
             Self::OtherTag { keys } => write!(
                 f,

@@ -10,8 +10,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::key::{Key, KeyRange, RangeSet};
+use crate::key::{Key, KeyRange};
 use crate::placement::is_descriptor_key;
+use crate::range_set::RangeSet;
 
 /// Shared locks on keys and ranges, and exclusive locks on keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,7 +15,8 @@ use std::pin::pin;
 
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::Revision;
-use aspen_core::key::{Key, KeyRange, RangeSet};
+use aspen_core::key::{Key, KeyRange};
+use aspen_core::range_set::RangeSet;
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_store::StateReader;
 use futures::future::{Either, select};

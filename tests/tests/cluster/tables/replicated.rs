@@ -116,7 +116,7 @@ async fn writers_on_different_shards_conflict() {
 async fn scans_watches_and_live_queries_see_each_row_once() {
     let (cluster, client) = start(&["by_color"], 4).await;
     let mut watch = client.tables().watch(ITEM, vec![], WatchFrom::Now).await.unwrap();
-    let get = Invocation::new(ITEM, "execute", &args(Get, key(4)));
+    let get = Invocation::new(ITEM, "execute", args(Get, key(4)));
     let mut live = Invocation { key: Some("t".into()), ..get }.subscribe(&client);
     assert_eq!(output(live.recv().await.unwrap().value), Value::Null);
     for home in 0..8 {
