@@ -28,6 +28,15 @@ pub fn component(name: &str) -> Vec<u8> {
     component
 }
 
+/// Like [`component`], without its routing declarations.
+pub fn undeclared(name: &str) -> Vec<u8> {
+    let mut bytes = component(name);
+    let section = aspen_core::function::ROUTING_SECTION.as_bytes();
+    let at = bytes.windows(section.len()).rposition(|it| it == section);
+    bytes[at.expect("the component declares its routing")] = b'-';
+    bytes
+}
+
 /// Builds a component unless another process in this nextest run already has. Even a no-op Cargo
 /// build takes half a second.
 fn build_once(name: &str) -> Vec<u8> {

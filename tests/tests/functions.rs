@@ -62,8 +62,9 @@ impl Shard {
     }
 
     fn call(&mut self, component: &str, function: &str, args: &[Val]) -> Outcome {
+        let tag = if let [Val::String(first), ..] = args { first } else { "" };
         self.apply(Command::Call(Call {
-            key: Key::try_from("any").unwrap(),
+            key: Key::new(format!("{{{tag}}}")).unwrap(),
             component: ComponentRef::Name(Name::new(component).unwrap()),
             function: function.into(),
             args: encode_vals(args).unwrap(),

@@ -134,7 +134,7 @@ fn one(
         component: hash,
         function: "run",
         args: &args,
-        key: b"k",
+        key: b"",
         shard: Some(ShardId::new(0)),
         router: ShardRouter::new(1)?,
         revision: Some(Revision::new(2)),

@@ -186,7 +186,7 @@ fn try_call(
         component,
         function,
         args,
-        key: b"k",
+        key: b"",
         shard: Some(ShardId::new(0)),
         router: ShardRouter::new(1)?,
         revision: Some(Revision::new(2)),

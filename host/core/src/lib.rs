@@ -11,7 +11,7 @@
 //! - `limits`: the bounds of the state machine
 //! - `error_text`: formatting errors with their causes
 //! - `panic`, `sync`: panic containment and locks, for the other host crates
-//! - `key`: keys, values, key ranges and patterns
+//! - `key`, `range_set`: keys, values, key ranges and patterns; unions of ranges
 //! - `ids`: distinct types for numbers, names and hashes
 //! - `val`: typed function arguments and results
 //! - `codec`, `digest`: message encoding; the chained hash of everything applied

@@ -229,7 +229,9 @@ proptest! {
     #[test]
     fn scans_see_earlier_members_and_conflict_only_where_they_read(
         stored in prop::collection::btree_set(0..40u8, 0..40),
-        steps in prop::collection::vec((0..40u8, 0..40u8, any::<bool>(), 1..30usize, 0..80u8), 1..6),
+        steps in prop::collection::vec(
+            (0..40u8, 0..40u8, any::<bool>(), 1..30usize, 0..80u8), 1..6
+        ),
         changed in 0..40u8,
     ) {
         let key = |number: u8| Key::new([number]).unwrap();

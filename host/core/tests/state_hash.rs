@@ -79,7 +79,7 @@ fn hash_is_pinned() {
         aspen_core::state::Header { profile: aspen_core::ids::ProfileId::new(2), ..model.header() };
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
-    assert_eq!((hash.keys, hash.bytes), (1, 70));
+    assert_eq!((hash.keys, hash.bytes), (1, 71));
     let want = "edf9473cc17dede1bdb285067317a5c0363682437036fdb8a1d469e3fc5e1a7e";
     assert_eq!(hash.to_string(), want);
 }

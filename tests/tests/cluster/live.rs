@@ -31,11 +31,11 @@ async fn start() -> (Cluster, Client) {
 }
 
 fn invocation(component: &str, function: &str, args: &[Val]) -> Invocation {
-    Invocation { key: Some("p/".into()), ..Invocation::new(component, function, args) }
+    Invocation { key: Some("{p}/".into()), ..Invocation::new(component, function, args) }
 }
 
 fn probe(case: &str) -> Invocation {
-    invocation("probe", "run", &[case.into(), "p/".into()])
+    invocation("probe", "run", &[case.into(), "{p}/".into()])
 }
 
 async fn next(subscription: &mut Subscription) -> Result<Option<Val>, Error> {
@@ -62,13 +62,13 @@ async fn live_query_follows_ranges_expiry_and_time_until_the_store_closes() {
     let [mut keys, mut slow, mut clock] =
         ["scan", "scan", "clock"].map(|case| probe(case).subscribe(&client));
     assert_eq!([text(&mut keys).await, text(&mut slow).await], ["", ""]);
-    for (key, expected) in [("p/b", "b"), ("p/a", "a b"), ("p/c", "a b c")] {
+    for (key, expected) in [("{p}/b", "b"), ("{p}/a", "a b"), ("{p}/c", "a b c")] {
         client.put(key, "1").await.unwrap();
         assert_eq!(text(&mut probe("scan").subscribe(&client)).await, expected);
         assert_eq!(text(&mut keys).await, expected);
     }
     assert_eq!(text(&mut slow).await, "a b c", "a slow reader skips results");
-    client.put_expiring("p/b", "2", ttl(Duration::from_secs(1))).await.unwrap();
+    client.put_expiring("{p}/b", "2", ttl(Duration::from_secs(1))).await.unwrap();
     assert!(text(&mut clock).await < text(&mut clock).await);
     assert_eq!(text(&mut keys).await, "a c", "an equal result is not delivered");
     store.close().await;
@@ -87,8 +87,6 @@ async fn live_query_survives_function_errors_and_deployments() {
     assert_eq!(failure(&mut open.subscribe(&client)).await, ErrorKind::InvalidArgument);
     open.call(&client, vec![]).await.unwrap();
     assert_eq!(next(&mut balance).await.unwrap(), Some(Val::U64(5)));
-    let error = Bank::new(client.clone()).balance("ada").await.unwrap_err();
-    assert!(error.to_string().ends_with("pass a routing key"), "{error}");
     let typed = Bank::new(client.clone()).balance("ada").key("k");
     assert_eq!(typed.subscribe().next().await.unwrap().unwrap(), 5);
     let echo = functions.upload("bank", component("echo")).await.unwrap();
@@ -116,7 +114,7 @@ async fn principals_share_a_live_query_unless_it_reads_the_caller() {
     let [mut first, mut second] = both("evaluation");
     text(&mut first).await;
     assert_eq!(text(&mut second).await, text(&mut first).await);
-    admin.put("p/a", "1").await.unwrap();
+    admin.put("{p}/a", "1").await.unwrap();
     assert_eq!(text(&mut first).await, text(&mut second).await, "both saw the same seed");
     let mut private = vec![];
     for [mut own, mut other] in ["caller", "principal", "roles"].map(both) {
@@ -125,7 +123,7 @@ async fn principals_share_a_live_query_unless_it_reads_the_caller() {
     }
     let (names, keys) = ("probe".parse().unwrap(), vec!["other/*".parse().unwrap()]);
     admin.admin().change_access(AccessChange::SetKeyScope { names, keys }).await.unwrap();
-    admin.put("p/a", "2").await.unwrap();
+    admin.put("{p}/a", "2").await.unwrap();
     let error = next(&mut first).await.unwrap_err();
     assert!(error.to_string().contains("<hidden>"), "{error}");
     let principal = Name::new("ada").unwrap();
@@ -149,11 +147,11 @@ async fn query_is_charged_for_each_evaluation_even_if_it_is_rejected() {
     let mut value = Invocation { cross_shard: true, ..probe("get") }.subscribe(&ada);
     text(&mut value).await;
     let before = units().await;
-    admin.put("p/a", "1").await.unwrap();
+    admin.put("{p}/a", "1").await.unwrap();
     text(&mut value).await;
     assert!(units().await >= before + SEARCH_UNITS);
     let (before, writes) = (units().await, probe("set"));
-    let error = ada.query("probe", "run", "p/", &writes.args, ReadAt::Latest).await.unwrap_err();
+    let error = ada.query("probe", "run", "{p}/", &writes.args, ReadAt::Latest).await.unwrap_err();
     assert!(matches!(error.reply(), Some(ErrorReply::QueryWrites { .. })), "{error}");
     assert!(units().await >= before + HEAVY_UNITS);
     assert_eq!(failure(&mut writes.subscribe(&ada)).await, ErrorKind::InvalidArgument);

@@ -87,8 +87,7 @@ async fn cluster_query_sees_earlier_writes_and_appends_no_entry() {
     let (near, far) = (account(0), account(1));
     let args = [Val::from(far.as_str())];
     let foreign = client.query("bank", "balance", home(&near), &args, linearizable).await;
-    let foreign = foreign.unwrap_err();
-    assert!(foreign.to_string().contains(&format!("no account {far}")), "{foreign}");
+    assert_eq!(foreign.unwrap().value, Some(Val::U64(100)), "the query escalates");
     client.close().await;
     cluster.stop().await;
 }

@@ -14,7 +14,7 @@ use crate::access::{app, role};
 
 /// The bank component with these declarations.
 fn bank(lines: &str) -> Vec<u8> {
-    let mut bytes = component("bank");
+    let mut bytes = aspen_tests::guests::undeclared("bank");
     append_section(&mut bytes, ROUTING_SECTION, lines);
     bytes
 }
@@ -118,7 +118,7 @@ async fn cluster_client_follows_upgrades_canaries_and_rollbacks() {
     let called = client.call_cross_shard("bank", "open", "k", &args).await.unwrap_err();
     assert_eq!([queried.fault(), called.fault()], [Some(&GuestFault::ReadOnly); 2]);
     let single = client.call("bank", "open", "account/ada", &args).await.unwrap_err();
-    assert!(matches!(single.refusal(), Some(Refusal::Misrouted { .. })), "{single}");
+    assert_eq!(single.fault(), Some(&GuestFault::ReadOnly));
 
     deploy(&cluster, SECOND).await;
     for account in ["ada", "{t}1", "{t}2"] {

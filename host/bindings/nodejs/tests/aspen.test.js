@@ -340,7 +340,9 @@ test('a subscription continues after a function error and ends on abort or break
 
 test('a declared function needs no key', async () => {
   const section = Buffer.from('\raspen:routingopen @cross-shard');
-  const parts = [readFileSync(join(COMPONENTS, 'bank')), Buffer.of(0, section.length), section];
+  const code = readFileSync(join(COMPONENTS, 'bank'));
+  code.write('aspen:ignored', code.lastIndexOf('aspen:routing'));
+  const parts = [code, Buffer.of(0, section.length), section];
   await client.functions.upload('declared-js', Buffer.concat(parts));
   const bank = /** @type {any} */ (await Promise.resolve(client.component('declared-js')));
   await bank.open('declared', 5n);

@@ -353,7 +353,8 @@ class Functions(unittest.TestCase):
 
     def test_declared_function_needs_no_key(self) -> None:
         section = b"\raspen:routingopen @cross-shard"
-        code = Path(COMPONENTS, "bank").read_bytes() + bytes([0, len(section)]) + section
+        code = Path(COMPONENTS, "bank").read_bytes().replace(b"aspen:routing", b"aspen:ignored")
+        code += bytes([0, len(section)]) + section
         self.client.functions.upload("declared", code)
         bank = self.client.component("declared")
         bank.open("declared-py", 5)

@@ -209,7 +209,7 @@ fn process_query_follows_results_until_interrupted() {
     assert_eq!(reported(follow.wait_with_output().unwrap()).0, 0);
     node.fails("query scores submit chess ada 99 --follow", 2, "queries are read-only");
     assert!(node.does("query scores top chess 1 --follow --timeout 2s").contains("eve"));
-    std::fs::write(&file, aspen_tests::guests::component("bank")).unwrap();
+    std::fs::write(&file, aspen_tests::guests::undeclared("bank")).unwrap();
     node.ok(&["upload", file.to_str().unwrap(), "--name", "bank"]);
     let failing = "query bank balance ada --key account/ada --follow --timeout 2s";
     node.fails(failing, 1, "no result within --timeout");

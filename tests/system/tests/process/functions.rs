@@ -124,10 +124,7 @@ fn process_dev_refuses_calls_with_keys_of_several_tags() {
         &["call", "f", "touch", "{a}/1", "--dry-run"],
     ] {
         let (code, _, errors) = call(command, "{b}/1");
-        assert!(
-            code == 7 && errors.contains("does not share the call's tag"),
-            "{command:?}: {errors}"
-        );
+        assert!(code == 7 && errors.contains("different tag"), "{command:?}: {errors}");
     }
     assert_eq!(call(&["call", "f", "touch", "{a}/1", "--cross-shard"], "{b}/1").1, "false");
     server.interrupt();
