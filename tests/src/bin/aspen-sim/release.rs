@@ -20,8 +20,9 @@ const PAGE: &str = "docs/internals/release-sweep.md";
 const HEADING: &str = "\n## Results\n";
 
 /// The weights and options of runs with random faults. In addition, each scenario has weight 1.
-const MIX: [(usize, &str); 9] = [
-    (54, ""),
+const MIX: [(usize, &str); 10] = [
+    (50, ""),
+    (4, "--workload hotkeys --shards 4"),
     (5, "--round-trip 80"),
     (4, "--round-trip 300 --hidden 1"),
     (3, "--round-trip 160 --far-node 2"),

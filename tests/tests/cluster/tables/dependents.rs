@@ -78,7 +78,6 @@ async fn changes_that_would_break_a_pending_timer_are_refused() {
     for refused in [
         functions.upload(ITEM, swapped).await.map(drop),
         functions.upload(ITEM, edited(r#""operation" u32"#, r#""operation" s32"#)).await.map(drop),
-        functions.upload("next", component(&schema(1, &["by_code"]))).await.map(drop),
         functions.set_alias(ITEM, earlier).await,
         functions.canary(ITEM, Some((earlier, 1))).await,
         functions.remove_alias(ITEM).await.map(drop),
@@ -90,6 +89,35 @@ async fn changes_that_would_break_a_pending_timer_are_refused() {
     functions.upload(ITEM, edited(r#""key" string"#, r#""name" string"#)).await.unwrap();
     upload(&client, &schema(2, &["by_color"])).await.unwrap();
     assert_eq!(functions.list().await.unwrap().len(), 1);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn timer_maintains_the_global_index_of_a_withdrawn_canary() {
+    let (cluster, client) = start(&[], 0).await;
+    let functions = client.functions();
+    set_timer(&client, ITEM, DAY_MS).await;
+    let next = functions.upload("next", component(&schema(1, &["by_code"]))).await.unwrap();
+    functions.canary(ITEM, Some((next, 1))).await.unwrap();
+    functions.canary(ITEM, None).await.unwrap();
+    functions.remove_alias("next").await.unwrap();
+    // The quota refuses the first runs, whether they are in apply or on a coordinator.
+    set_quota(&client, "{s1}/*", Some(0)).await;
+    for code in 0..4 {
+        let args = args(Upsert, row(1, "red", Some(code), 1));
+        let name = format!("{{s1}}/{code}");
+        client.timers().set(ITEM, name, "execute", &args, FirstRun::After(0), None).await.unwrap();
+    }
+    let count = async |failed, wanted| {
+        let filter = || TimerFilter { component: None, failed };
+        while client.timers().list(filter(), 9).await.unwrap().len() != wanted {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    count(true, 4).await;
+    set_quota(&client, "{s1}/*", None).await;
+    count(false, 1).await;
+    assert_eq!(audit(&client).await.unwrap().len(), 1);
     cluster.stop().await;
 }
 
@@ -139,10 +167,10 @@ async fn deployment_by_another_principal_keeps_the_key_scope() {
     assert_eq!(outsider.tables().jobs().await.unwrap(), []);
 
     // A job protects the timers of other principals without naming them.
-    admin.functions().upload("private", component(&schema(4, &[]))).await.unwrap();
-    set_timer(&admin, "private", DAY_MS).await;
-    let error = upload(&owner, &schema(4, &["by_code"])).await.unwrap_err().to_string();
-    assert!(error.contains("pending timers") && !error.contains("private"), "{error}");
+    let pinned = aspen_core::ids::ComponentHash::of(&component(&schema(4, &[])));
+    set_timer(&admin, &pinned.to_string(), DAY_MS).await;
+    let error = upload(&owner, &schema(5, &[])).await.unwrap_err().to_string();
+    assert!(error.contains("pending timers") && !error.contains("daily"), "{error}");
     cluster.stop().await;
 }
 
