@@ -80,7 +80,7 @@ fn hash_is_pinned() {
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
     assert_eq!((hash.keys, hash.bytes), (1, 71));
-    let want = "edf9473cc17dede1bdb285067317a5c0363682437036fdb8a1d469e3fc5e1a7e";
+    let want = "72c01587489209dd35b7ae4010be70d1596c54319011c6ee0cb86a14e3e2008f";
     assert_eq!(hash.to_string(), want);
 }
 

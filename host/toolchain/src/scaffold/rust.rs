@@ -71,6 +71,7 @@ const SDK: &[(&str, &str)] = files![
     "guest-sdk/tables/src/layout.rs",
     "guest-sdk/tables/src/lib.rs",
     "guest-sdk/tables/src/limits.rs",
+    "guest-sdk/tables/src/replicated.rs",
     "guest-sdk/tables/src/row.rs",
     "guest-sdk/tables/src/scalar.rs",
     "guest-sdk/tables/src/scans.rs",
