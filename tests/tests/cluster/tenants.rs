@@ -438,3 +438,15 @@ async fn cluster_no_request_panics_a_node() {
     admin.put("alive", "").await.unwrap();
     cluster.stop().await;
 }
+
+/// The scans that wait for their turn must not take the view slots of the one that is opening.
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_tenant_completes_more_concurrent_snapshot_scans_than_it_has_views() {
+    let cluster = Cluster::with_shards(1, 4, Default::default()).await;
+    let admin = cluster.client().await;
+    let ada = tenant(&cluster, &admin, "ada", &["read:a/*"]).await.client;
+    let options = aspen_client::ScanOptions::default().at(aspen_client::ReadAt::Snapshot);
+    let scans = (0..32).map(|_| ada.scan_all(aspen_client::KeyRange::prefix("a/"), options));
+    futures::future::try_join_all(scans).await.unwrap();
+    cluster.stop().await;
+}

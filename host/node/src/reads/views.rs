@@ -121,8 +121,9 @@ async fn open_all_shards(
     let until = Instant::now() + CROSS_SHARD_WAIT;
     let unavailable = |reason: String| ErrorReply::Unavailable { reason };
     // Keep a tenant from flooding the lock queue or pausing the shards needlessly.
-    let waiting = replica.views.reserve(viewer).ok_or_else(too_many_views)?;
-    let waiting = (!viewer.owner.is_admin()).then_some(waiting);
+    drop(replica.views.reserve(viewer).ok_or_else(too_many_views)?);
+    let queue = || replica.views.queue.take(viewer.owner).ok_or_else(too_many_views);
+    let waiting = (!viewer.owner.is_admin() && !viewer.backs_up).then(queue).transpose()?;
     let alone = tokio::time::timeout(CROSS_SHARD_WAIT, replica.views.opening.lock()).await;
     let Ok(_guard) = alone else {
         return Err(unavailable("timed out waiting for other read views to open".into()));

@@ -27,6 +27,8 @@ pub struct OpenViews {
     /// Held while this replica opens a view of all shards. Two views opened concurrently would
     /// block each other, because each pauses apply.
     pub opening: tokio::sync::Mutex<()>,
+    /// The tenants that wait for `opening`. They hold no view slots, which its holder needs.
+    pub queue: SharedPool,
 }
 
 #[derive(Default)]
@@ -65,7 +67,12 @@ impl ShardView {
 impl Default for OpenViews {
     fn default() -> Self {
         let (inner, opening) = Default::default();
-        Self { slots: SharedPool::new(VIEWS_MAX), inner, opening }
+        Self {
+            slots: SharedPool::new(VIEWS_MAX),
+            inner,
+            opening,
+            queue: SharedPool::new(VIEWS_MAX),
+        }
     }
 }
 

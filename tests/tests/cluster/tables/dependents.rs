@@ -104,7 +104,7 @@ async fn timer_maintains_the_global_index_of_a_withdrawn_canary() {
     // The quota refuses the first runs, whether they are in apply or on a coordinator.
     set_quota(&client, "{s1}/*", Some(0)).await;
     for code in 0..4 {
-        let args = args(Upsert, row(1, "red", Some(code), 1));
+        let args = args(aspen_tables::guest::Operation::Upsert, row(1, "red", Some(code), 1));
         let name = format!("{{s1}}/{code}");
         client.timers().set(ITEM, name, "execute", &args, FirstRun::After(0), None).await.unwrap();
     }
@@ -168,7 +168,7 @@ async fn deployment_by_another_principal_keeps_the_key_scope() {
 
     // A job protects the timers of other principals without naming them.
     let pinned = aspen_core::ids::ComponentHash::of(&component(&schema(4, &[])));
-    set_timer(&admin, &pinned.to_string(), DAY_MS).await;
+    set_timer(&admin, &aspen_core::ids::ComponentRef::Hash(pinned).to_string(), DAY_MS).await;
     let error = upload(&owner, &schema(5, &[])).await.unwrap_err().to_string();
     assert!(error.contains("pending timers") && !error.contains("daily"), "{error}");
     cluster.stop().await;

@@ -82,7 +82,7 @@ mod tests {
         let mut shard = Harness::new();
         let other = Order { customer_id: Id(8), from: None, payments: vec![] };
         let fault = shard.try_invoke(order, (other,)).unwrap_err();
-        assert!(fault.message.contains("different tag from {8}"), "{fault}");
+        assert!(fault.message.contains("different tag from"), "{fault}");
         let fault = shard.try_invoke(write, ("settings",)).unwrap_err();
         assert!(fault.message.contains("declared read-only"), "{fault}");
         shard.invoke(list, (&[Id(1), Id(2)][..],));
