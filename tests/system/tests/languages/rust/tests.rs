@@ -81,11 +81,11 @@ fn second_tag_faults_unless_the_call_is_cross_shard() {
 }
 
 #[test]
-fn cross_shard_call_has_the_limit_of_a_transaction() {
+fn cross_shard_call_has_the_write_limit_of_any_call() {
     let mut shard = Harness::new().cross_shard();
-    shard.invoke(Probes::rewrite, (512,));
-    let fault = format!("{:?}", shard.try_invoke(Probes::rewrite, (513,)));
-    assert!(fault.contains("513 reads"), "{fault}");
+    shard.invoke(Probes::rewrite, (1024,));
+    let fault = format!("{:?}", shard.try_invoke(Probes::rewrite, (1025,)));
+    assert!(fault.contains("wrote more than 1024"), "{fault}");
 }
 
 #[test]
