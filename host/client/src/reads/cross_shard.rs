@@ -24,8 +24,8 @@ use crate::error::Error;
 use crate::reads::Records;
 
 /// Number of times to try reading without locks before falling back to a transaction. Two reads
-/// take about 2 ms, so at 300 writes per second half of the attempts succeed. Under more contention,
-/// each attempt also waits for locks.
+/// take about 2 ms, so at 300 writes per second half of the attempts succeed. Under more
+/// contention, each attempt also waits for locks.
 const OPTIMISTIC_ATTEMPTS: u32 = 2;
 
 /// The records of keys; `None` for an absent key.
