@@ -12,7 +12,7 @@ PATTERNS = {"uniform": 0, "Zipf 1": 1}
 
 
 class Aspen(stores.Aspen):
-    CLIENTS = [(64, 1), (256, 1), (1024, 1), (2048, 1)]
+    CLIENTS = [(64, 1), (256, 1), (1024, 1), (2048, 1), (4096, 1)]
 
     def start(self):
         return super().start(self.options.shards)

@@ -249,7 +249,7 @@ pub const CALL_READ_BYTES_MAX: usize = 16 << 20;
 
 /// Maximum number of cross-shard transactions that commit as one group. Larger groups save little
 /// more per member, and hold their locks longer.
-pub const GROUP_MEMBERS_MAX: usize = 256;
+pub const GROUP_MEMBERS_MAX: usize = 1024;
 
 /// Maximum encoded size of a group's reads and writes, and of its results. A larger transaction
 /// commits on its own.

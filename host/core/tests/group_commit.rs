@@ -22,6 +22,7 @@ use aspen_core::entry::{Command, Outcome, Upload};
 use aspen_core::function::{Call, CallEnd, CallResult};
 use aspen_core::ids::{ComponentHash, ComponentRef, Name, Owner, ShardId, Timestamp};
 use aspen_core::key::{Key, KeyRange, Value};
+use aspen_core::limits::READ_AHEAD_BYTES;
 use aspen_core::refusal::Refusal;
 use aspen_core::state::State;
 use aspen_core::transaction::{Transact, WriteOp};
@@ -222,6 +223,24 @@ fn reservation_blocks_only_younger_writes_and_attempts() {
             assert_eq!(is_blocked, is_older || !reserves);
         }
     }
+}
+
+/// Otherwise, each short scan could add a page from every shard to the cache.
+#[test]
+fn read_ahead_caches_nothing_beyond_the_shortest_page() {
+    let put = |world: &mut World, shard: u16, name: &str, value: Vec<u8>| {
+        let write = WriteOp::set(key(shard, name), Value::new(value).unwrap());
+        world.one(shard, Command::Transact(Transact::writes([write])));
+    };
+    let mut world = world();
+    put(&mut world, 0, "a", vec![0; READ_AHEAD_BYTES]);
+    put(&mut world, 1, "b", vec![1]);
+    let group = Group::default();
+    let mut cache = ReadCache::new(router());
+    let range = KeyRange::from(*b"a"..*b"c");
+    GroupView::new(&world, &mut cache, &group).scan(&range, false, &mut |_, _| false).unwrap();
+    put(&mut world, 1, "b", vec![2]);
+    assert_eq!(list(&GroupView::new(&world, &mut cache, &group), &key(1, "b")), [2]);
 }
 
 proptest! {

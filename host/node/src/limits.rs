@@ -102,10 +102,6 @@ pub const RESERVE_WAIT: Duration = Duration::from_secs(1);
 /// several runs with the default fuel limit.
 pub const TENANT_RESERVATION_MAX: Duration = Duration::from_secs(2);
 
-/// Maximum time that a group waits for more members. It waits half as long as its predecessor
-/// queued for reservations, which does not delay its own.
-pub const GROUP_LINGER_MAX: Duration = Duration::from_millis(50);
-
 /// Maximum number of times that an attempt reserves keys. Each round fixes at least one more of a
 /// function's dependent reads.
 pub const RESERVE_ROUNDS_MAX: usize = 16;

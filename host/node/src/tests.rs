@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome, RestoredPart};
-use aspen_core::ids::{LayoutId, NodeId, ShardId};
+use aspen_core::ids::{Caller, LayoutId, NodeId, Owner, ShardId, TxnId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Read, WriteOp};
+use aspen_core::two_phase::{LockSet, Reserve};
 use aspen_net::{BoxFuture, NetError, PeerAddr, Purpose, Transport};
 use aspen_protocol::{ErrorReply, PROTOCOL_VERSION};
 use bytes::Bytes;
 
+use crate::cross_shard::unlocked;
 use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP, WRITE_WAIT};
 use crate::node::NoNetwork;
 use crate::peer::{
@@ -322,5 +324,26 @@ async fn leader_checks_the_layout_that_a_peer_names() {
     let LeaderReply::Outcome(outcome, _) = reply else { panic!("{reply:?}") };
     let refused = Outcome::Refused(Refusal::WrongLayout { current });
     assert_eq!(decode::<Outcome>(&outcome).unwrap(), refused);
+    store.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tenant_reservation_expires_while_its_attempt_is_in_flight() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
+    store.client().put("k", "v").await.unwrap();
+    let node = store.node().local();
+    let replica = node.replica(SHARD).unwrap();
+    let txn = TxnId { started: replica.now(), coordinator: SHARD, nonce: 1 };
+    let attempt = store.node().attempts().begin(txn).await;
+    let locks = LockSet::default();
+    let reserve = Reserve { txn, owner: Owner::new(1), priority: txn.started, locks };
+    let entry = replica.encoded_entry(Caller::LOCAL, None, Command::Reserve(reserve));
+    assert!(replica.propose(entry).await.is_ok());
+    assert!(replica.reader.locks().prepared(&txn).is_some());
+    let until = tokio::time::Instant::now() + Duration::from_secs(60);
+    assert!(unlocked(node, &replica, txn, until).await);
+    drop(attempt);
+    drop(replica);
     store.close().await;
 }

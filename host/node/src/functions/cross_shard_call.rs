@@ -35,7 +35,9 @@ use crate::functions::group_commit::submit;
 use crate::functions::group_queues::Pending;
 use crate::functions::runner::FunctionRunner;
 use crate::functions::scheduler::Executor;
-use crate::functions::shard_reads::{ReadState, ShardReads, report_of, resolve_local, with_shards};
+use crate::functions::shard_reads::{
+    ReadState, ShardReads, cost_of, report_of, resolve_local, with_shards,
+};
 use crate::limits::{
     BATCH_LOCK_WAIT, BATCHED_CALL_MAX, CONFLICTS_MIN, CROSS_SHARD_WAIT, LOG_WORK, PREPARE_WAIT,
     REQUEST_ROUND_TRIPS, RESERVE_WAIT,
@@ -216,7 +218,7 @@ impl<'a> Requests<'a> {
                 }
                 let run =
                     reads.run(&call, GroupView::new(reads, &mut cache, &Group::default()), time);
-                micros += run.as_ref().map_or(0, |run| u128::from(run.micros));
+                micros += run.as_ref().map_or(0, |run| cost_of(&call, run).as_micros());
                 (call, run)
             }))
         };

@@ -11,6 +11,7 @@
 //! while its group waits for a lock. Out of scope: retries and outcomes (`cross_shard_call.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,15 +27,15 @@ use aspen_core::two_phase::{LockSet, Reserve};
 use aspen_protocol::ErrorReply;
 use futures::future::join_all;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::cross_shard::drive;
 use crate::functions::group_queues::{Pending, QueueId, Verdict};
 use crate::functions::runner::FunctionRunner;
-use crate::functions::shard_reads::{ReadState, Revisions, ShardReads, with_shards};
+use crate::functions::shard_reads::{ReadState, Revisions, ShardReads, cost_of, with_shards};
 use crate::limits::{
-    CALL_TIME_RUNS_MAX, CONTENDED_GROUP_WAIT, GROUP_LINGER_MAX, GROUP_WAIT, GROUPS_IN_FLIGHT_MAX,
-    LOG_WORK, OPERATION_ROUND_TRIPS, PREPARE_WAIT, RESERVE_ROUNDS_MAX,
+    CALL_TIME_RUNS_MAX, CONTENDED_GROUP_WAIT, GROUP_WAIT, GROUPS_IN_FLIGHT_MAX, LOG_WORK,
+    OPERATION_ROUND_TRIPS, PREPARE_WAIT, RESERVE_ROUNDS_MAX,
 };
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::Replica;
@@ -80,8 +81,12 @@ pub async fn submit(
 /// Starts each group when the previous one is decided, or is taking too long.
 async fn serve(runner: Arc<FunctionRunner>, id: QueueId) {
     let in_flight = Arc::new(Semaphore::new(GROUPS_IN_FLIGHT_MAX));
+    let turns = runner.groups.turns(id.1);
+    let mut has_queued = false;
     loop {
         let permit = in_flight.clone().acquire_owned().await;
+        // Groups that would queue behind each other wait here instead, where they can still grow.
+        let _turn = if has_queued { Some(turns.acquire().await) } else { None };
         // Let the rest of a batch and the previous group's retries arrive.
         tokio::task::yield_now().await;
         let Some((group, reserves)) = runner.groups.pop(id) else { return };
@@ -99,12 +104,7 @@ async fn serve(runner: Arc<FunctionRunner>, id: QueueId) {
         });
         let contended = runner.node.timing().allow(CONTENDED_GROUP_WAIT, OPERATION_ROUND_TRIPS);
         let ended = timeout(if reserves { contended } else { GROUP_WAIT }, ended).await;
-        // The next group would only queue behind other coordinators, so let it grow first.
-        if let Ok(Ok(waited)) = ended
-            && waited > GROUP_WAIT
-        {
-            sleep(GROUP_LINGER_MAX.min(waited / 2)).await;
-        }
+        has_queued = ended.map_or(reserves, |waited| waited.is_ok_and(|it| it > GROUP_WAIT));
     }
 }
 
@@ -142,6 +142,9 @@ async fn commit(
             was_contended = true;
             pending.conflicts += 1;
             pending.priority = pending.priority.or(reserves.then_some(priority));
+        }
+        if let Some(call) = pending.call.as_ref().filter(|_| !pending.uncharged.is_zero()) {
+            runner.scheduler.charge_rerun(owner, &call.0.call, take(&mut pending.uncharged));
         }
         pending.was_aborted = matches!(verdict, Ok(CoordinatorReply::Aborted));
         pending.contention.lock_waits += u64::from(attempt.waited.is_some());
@@ -281,7 +284,9 @@ impl Sequencer {
             self.time = self.time.max(current.newest);
             *run =
                 reads.run(call, GroupView::new(reads, &mut self.cache, &self.group), self.time)?;
-            self.micros += u128::from(run.micros) + 1;
+            let took = cost_of(call, run);
+            self.micros += took.as_micros() + 1;
+            pending.uncharged += took;
             pending.contention.retries += 1;
             pending.member = match (&run.result.end, call.member(run)) {
                 (&CallEnd::Refused(Refusal::WrongPath { fuel }), _) => {

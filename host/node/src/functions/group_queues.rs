@@ -1,11 +1,13 @@
 //! [`GroupQueues`]: the cross-shard transactions that wait for their coordinator's next group.
 //!
-//! Guarantees that a group starts with the oldest waiting transaction, that it is bounded in size
-//! and function time, and that it has a single owner, so tenants do not delay or abort each other.
+//! Guarantees that a group starts with the oldest waiting transaction, that it is bounded in size,
+//! and that it has a single owner, so tenants do not delay or abort each other.
 //! Out of scope: committing a group (`group_commit.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::cross_shard::{CoordinatorReply, CrossShardCall, Member, Run};
 use aspen_core::function::Contention;
@@ -13,9 +15,9 @@ use aspen_core::ids::{Owner, ShardId, Timestamp};
 use aspen_core::limits::{GROUP_BYTES_MAX, GROUP_MEMBERS_MAX};
 use aspen_core::sync::Mutex;
 use aspen_protocol::ErrorReply;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
-use crate::limits::{CONTENDED_GROUPS, LOG_WORK};
+use crate::limits::CONTENDED_GROUPS;
 
 /// A coordinator's shard and a principal.
 pub type QueueId = (ShardId, Owner);
@@ -31,6 +33,7 @@ pub type VerdictSender = oneshot::Sender<(Pending, Verdict)>;
 pub struct GroupQueues {
     queues: Mutex<BTreeMap<QueueId, Queue>>,
     arrivals: AtomicU64,
+    turns: Mutex<BTreeMap<Owner, Weak<Semaphore>>>,
     /// The shards that did not respond to their last request. Transactions that need one wait
     /// outside the queues, so that they do not stall a group.
     pub unresponsive: Mutex<BTreeSet<ShardId>>,
@@ -58,6 +61,8 @@ pub struct Pending {
     /// True if its last decision was refused. Its next group has only members that were checked by
     /// a decision, so that a stream of duplicates cannot starve it.
     pub was_aborted: bool,
+    /// The time of its further runs that has not been charged to its principal.
+    pub uncharged: Duration,
     pub contention: Contention,
 }
 
@@ -73,6 +78,7 @@ impl GroupQueues {
             conflicts: 0,
             priority: None,
             was_aborted: false,
+            uncharged: Duration::ZERO,
             contention,
         }
     }
@@ -92,7 +98,6 @@ impl GroupQueues {
         let queue = queues.get_mut(&id)?;
         let mut group: Vec<(Pending, VerdictSender)> = vec![];
         let mut bytes = 0;
-        let mut micros = 0;
         while let Some(next) =
             queue.waiting.first_entry().filter(|_| group.len() < GROUP_MEMBERS_MAX)
         {
@@ -102,8 +107,7 @@ impl GroupQueues {
                 continue;
             }
             bytes += member.bytes();
-            micros += member.run.as_ref().map_or(0, |run| u128::from(run.micros));
-            let is_full = bytes > GROUP_BYTES_MAX || micros > LOG_WORK.as_micros();
+            let is_full = bytes > GROUP_BYTES_MAX;
             if group
                 .first()
                 .is_some_and(|(first, _)| is_full || (first.was_aborted && !was_aborted))
@@ -115,6 +119,16 @@ impl GroupQueues {
         queue.is_served = !group.is_empty();
         let reserves = queue.contended > 0 || group.iter().any(|(it, _)| it.conflicts > 0);
         queue.is_served.then_some((group, reserves))
+    }
+
+    /// Returns the semaphore on which an owner's contended queues take turns.
+    pub fn turns(&self, owner: Owner) -> Arc<Semaphore> {
+        let mut all = self.turns.lock();
+        all.retain(|_, turns| turns.strong_count() > 0);
+        let turns = all.get(&owner).and_then(Weak::upgrade);
+        let turns = turns.unwrap_or_else(|| Arc::new(Semaphore::new(1)));
+        all.insert(owner, Arc::downgrade(&turns));
+        turns
     }
 
     /// Records whether a group has met other transactions.

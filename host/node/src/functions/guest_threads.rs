@@ -148,3 +148,27 @@ impl<Q, R, T> Drop for Link<Q, R, T> {
         self.messages.iter().for_each(drop);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn tenant_takes_at_most_half_of_the_guest_threads() {
+        let threads = GuestThreads::new(8);
+        let take_all = |owner: Owner| {
+            Vec::from_iter((0..9).filter_map(|_| threads.slot(owner, false).now_or_never()))
+        };
+        let held = take_all(Owner::new(1));
+        assert_eq!(held.len(), 4);
+        // A request that waits for its tenant's share holds no thread.
+        let mut waiting = Box::pin(threads.slot(Owner::new(1), false));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert_eq!(take_all(Owner::new(2)).len(), 4);
+        drop(held);
+        assert!(waiting.now_or_never().is_some());
+        assert_eq!(take_all(Owner::ADMIN).len(), 8);
+    }
+}

@@ -22,10 +22,10 @@ use aspen_store::CallRun;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-pub use self::costs::Estimate;
+pub use self::costs::{Estimate, measured};
 pub use self::queues::Executor;
 
-use self::costs::{Costs, FunctionId, measured};
+use self::costs::{Costs, FunctionId};
 use self::queues::{Demand, Queues, Ticket};
 use crate::limits::{QUANTUM_FUEL_PER_NANO, QUEUE_WAIT, SCHEDULER_SWEEP_INTERVAL, SCHEDULER_TICK};
 use crate::replica::Replica;
@@ -155,6 +155,15 @@ impl Scheduler {
             queues.charge_overrun(Instant::now(), &Demand::calls(costs, owner, executor, &overrun));
         }
         queues.observe(owner, costs.record(function, run.took, run.report));
+    }
+
+    /// Charges the time for which a cross-shard call ran again after a conflict. Such a run does
+    /// not queue, because its group holds reservations.
+    pub fn charge_rerun(&self, owner: Owner, call: &Call, cost: Duration) {
+        let rerun = [Estimate { function: FunctionId::new(owner, call), cost, is_retry: false }];
+        let Inner { costs, queues, .. } = &mut *self.inner.lock();
+        let demand = Demand::calls(costs, owner, Executor::Background, &rerun);
+        queues.charge_overrun(Instant::now(), &demand);
     }
 
     /// Resumes throttled calls and expires unused state, until the node is dropped.

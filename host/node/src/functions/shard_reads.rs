@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use crate::functions::guest_threads::Slot;
 use crate::functions::runner::FunctionRunner;
-use crate::functions::scheduler::Permit;
+use crate::functions::scheduler::{Permit, measured};
 use crate::limits::{BATCH_LOCK_WAIT, LOG_WORK, PREPARE_WAIT, REQUEST_ROUND_TRIPS};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::reads::{Snapshot, no_response};
@@ -104,6 +104,11 @@ pub fn report_of(call: &CrossShardCall, run: &Run) -> Option<CallReport> {
     let ended = CallEndKind::of(&run.result.end)?;
     let component = call.resolved.component;
     Some(CallReport { component, ended, fuel: run.result.fuel, log: vec![], timer: None })
+}
+
+/// Returns the duration of a run, without the time that its thread waited for a core.
+pub fn cost_of(call: &CrossShardCall, run: &Run) -> Duration {
+    measured(Duration::from_micros(run.micros), report_of(call, run).as_ref())
 }
 
 impl ShardReads<'_> {

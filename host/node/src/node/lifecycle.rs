@@ -287,6 +287,11 @@ impl ShardedRaftNode {
     pub(crate) fn local(&self) -> &Arc<LocalNode> {
         &self.features.node
     }
+
+    #[cfg(test)]
+    pub(crate) fn attempts(&self) -> &Arc<Attempts> {
+        &self.features.attempts
+    }
 }
 
 async fn stop(node: Arc<LocalNode>) {

@@ -76,3 +76,28 @@ impl LockWaiters {
         ahead.map(|it| *it.deadline.get_or_insert(now + limit)).max().filter(|it| *it > now)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::ids::ShardId;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn waiter_has_one_deadline_per_retry_and_delays_only_its_blocker() {
+        let waiters = LockWaiters::default();
+        let locks = Locks::default();
+        let ahead = |owner, limit| waiters.ahead_until(Timestamp::new(3), owner, &locks, limit);
+        let hour = Duration::from_secs(3_600);
+        let blocker = Owner::new(1);
+        let by = TxnId { started: Timestamp::new(1), coordinator: ShardId::new(0), nonce: 1 };
+        let id = waiters.new_id(Timestamp::new(2));
+        waiters.block(id, by, Some(blocker));
+        assert_eq!(ahead(blocker, Duration::ZERO), None);
+        assert_eq!(ahead(blocker, hour), None, "the deadline has passed");
+        waiters.block(id, by, Some(blocker));
+        let deadline = ahead(blocker, hour).unwrap();
+        assert_eq!(ahead(blocker, hour * 2), Some(deadline));
+        assert_eq!(ahead(Owner::new(2), hour), None);
+    }
+}

@@ -4,10 +4,12 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use aspen_client::{Client, Error, Invocation, Refusal, Val, WatchFrom, WatchOptions};
+use aspen_client::{Client, Error, ErrorKind, Invocation, Refusal, Val, WatchFrom, WatchOptions};
 use aspen_core::change::Cause;
-use aspen_core::key::KeyRange;
+use aspen_core::key::{Key, KeyRange};
+use aspen_core::limits::NAME_BYTES_MAX;
 use aspen_core::state::{QuotaLimit, TimerState};
+use aspen_core::transaction::{Expectation, Read};
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
 use aspen_tests::guests::component;
@@ -19,6 +21,7 @@ use proptest::test_runner::TestRunner;
 const GET: u32 = 0;
 const ADD: u32 = 1;
 const ADD_INDIRECT: u32 = 7;
+const READ_GLOBAL_INDEX: u32 = 10;
 const GET_FARE: u32 = 12;
 const FAIL: u32 = 14;
 const READ_MANY: u32 = 15;
@@ -60,6 +63,12 @@ fn number(value: Val) -> u64 {
 fn far(client: &Client) -> u32 {
     let shard = |tag: &u32| client.router().shard(tag.to_string().as_bytes());
     (1..).find(|tag| shard(tag) != shard(&0)).unwrap()
+}
+
+/// Returns the precondition that key 0 of a tag does not exist.
+fn absent(tag: u32) -> Vec<Read> {
+    let key = Key::try_from(format!("k/{{{tag}}}/0").as_str()).unwrap();
+    vec![Read::key(key, Expectation::Absent)]
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -219,5 +228,66 @@ async fn timers_use_global_indexes_and_cross_shard_functions() {
         let steps = [[GET_FARE, 7 - home, 0], [GET, 1, 1]];
         assert_eq!(run(&client, home, &steps).await.unwrap(), [7, 0]);
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn coordinator_refuses_an_oversized_function_name_before_resolving_the_call() {
+    let (cluster, client) = start(1, 4).await;
+    for (excess, refusal) in [(0, Refusal::ComponentUnknown), (1, Refusal::FunctionUnknown)] {
+        let name = "f".repeat(NAME_BYTES_MAX + excess);
+        // A precondition on another shard makes the call skip apply.
+        let reply = client.call_if("missing", &name, "0", &[], absent(far(&client))).await;
+        assert_eq!(reply.unwrap_err().refusal(), Some(&refusal));
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn own_write_has_revision_zero_exactly_if_the_call_crosses_later() {
+    for shards in [1, 4] {
+        let (cluster, client) = start(1, shards).await;
+        // The client learns to skip apply, so the last call starts on a coordinator.
+        for last in [GET].into_iter().chain([READ_GLOBAL_INDEX; 16]).chain([GET]) {
+            let args = program(0, &[[ADD, 0, 0], [GET_REVISION, 0, 0], [last, 0, 0]]);
+            let reply = client.invoke("app", "run-local", &args).await.unwrap();
+            let Some(Val::List(seen)) = &reply.value else { panic!("{reply:?}") };
+            let expected = if last == GET { reply.revision.get() } else { 0 };
+            assert_eq!(seen[1], Val::U64(expected), "{shards} shards");
+        }
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn precondition_on_another_tag_makes_a_call_cross_shard() {
+    for shards in [1, 4] {
+        let (cluster, client) = start(1, shards).await;
+        let tag = if shards == 1 { 1 } else { far(&client) };
+        let add = Invocation::new("app", "run-local", program(0, &[[ADD, tag, 0]]));
+        let own_tag = add.call(&client, absent(0)).await;
+        assert_eq!(own_tag.unwrap_err().kind(), ErrorKind::FunctionFault);
+        assert_eq!(add.call(&client, absent(tag)).await.unwrap().writes, 1);
+        assert_eq!(add.call(&client, absent(tag)).await.unwrap_err().kind(), ErrorKind::Conflict);
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_with_an_idempotency_key_ignores_the_path_prediction() {
+    let (cluster, client) = start(1, 4).await;
+    for _ in 0..16 {
+        run(&client, 0, &[[ADD, far(&client), 0]]).await.unwrap();
+    }
+    let escalations =
+        async || client.functions().statistics().await.unwrap().remove(0).contention.escalations;
+    let before = escalations().await;
+    let keyed = client.with_idempotency_key("once").unwrap();
+    for _ in 0..2 {
+        assert_eq!(run(&keyed, 0, &[[ADD, 0, 0]]).await.unwrap(), [1]);
+    }
+    assert_eq!(escalations().await, before);
+    run(&client, 0, &[[ADD, 0, 0]]).await.unwrap();
+    assert!(escalations().await > before, "a call without a key skips apply");
     cluster.stop().await;
 }

@@ -21,7 +21,7 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::{Command, Entry};
 use aspen_core::function::Functions;
 use aspen_core::ids::{Caller, ShardId, Timestamp, TxnId};
-use aspen_core::two_phase::{Decide, Decision, Finish};
+use aspen_core::two_phase::{Decide, Decision, Finish, Locks};
 
 use crate::offline::recovery::RecoveredShard;
 use crate::offline::recovery::source::{for_each_entry, proposals};
@@ -73,9 +73,7 @@ pub(super) async fn resolve(
     for (at, RecoveredShard { shard, time, is_complete, state, .. }) in shards.iter().enumerate() {
         let prepared = state.resident().locks.all_prepared();
         prepares.extend(prepared.map(|(txn, prepare)| (at, *txn, prepare.prepare_id)));
-        // A reservation has nothing to commit.
-        let voted = state.resident().locks.all_prepared().filter(|(_, held)| held.is_prepared());
-        pending.extend(voted.map(|(txn, _)| (*txn, *shard)));
+        pending.extend(voted(*shard, &state.resident().locks));
         let last_prepare_id = state.header().last_prepare_id;
         extents.insert(*shard, Extent { time: *time, last_prepare_id, is_complete: *is_complete });
     }
@@ -209,5 +207,57 @@ impl Evidence {
         } else {
             Finish { prepare_id: Some(prepare_id), ..finish.clone() }
         })
+    }
+}
+
+/// Returns the prepares of a shard. A reservation has nothing to commit.
+fn voted(shard: ShardId, locks: &Locks) -> BTreeSet<(TxnId, ShardId)> {
+    let prepared = locks.all_prepared().filter(|(_, held)| held.is_prepared());
+    prepared.map(|(txn, _)| (*txn, shard)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::ids::Owner;
+    use aspen_core::two_phase::{Branch, LockSet, PendingPrepare, Stage};
+
+    use super::*;
+
+    const COORDINATOR: ShardId = ShardId::new(0);
+    const PARTICIPANT: ShardId = ShardId::new(1);
+
+    fn committed() -> (TxnId, Decision) {
+        let txn = TxnId { started: Timestamp::new(1), coordinator: COORDINATOR, nonce: 1 };
+        let branches = vec![Some(Branch::Then)];
+        let prepare_ids = vec![(PARTICIPANT, 1)];
+        (txn, Decision::Commit { branches, prepare_ids, time: Timestamp::new(2) })
+    }
+
+    #[test]
+    fn commit_is_partial_if_its_coordinator_recovers_only_a_reservation() {
+        let (txn, decision) = committed();
+        let stage = Stage::Reserved { priority: txn.started };
+        let held =
+            PendingPrepare { prepare_id: 1, owner: Owner::ADMIN, locks: LockSet::default(), stage };
+        let mut locks = Locks::default();
+        locks.prepare(txn, held);
+        let finish = Command::Finish(decision.finish(txn, PARTICIPANT, 1));
+        let mut evidence = Evidence::default();
+        evidence.record(PARTICIPANT, finish, &voted(COORDINATOR, &locks), &|_| Extent::default());
+        let partial = InDoubtTransaction { txn, shard: COORDINATOR, kind: InDoubtKind::Partial };
+        assert_eq!(evidence.doubts, BTreeSet::from([partial]));
+    }
+
+    #[test]
+    fn discarded_commit_overrides_the_abort_of_a_leftover_reservation() {
+        let (txn, decision) = committed();
+        let commit = decision.finish(txn, PARTICIPANT, 1);
+        let pending = BTreeSet::from([(txn, PARTICIPANT)]);
+        let decide = Command::Decide(Decide { txn, decision, replies: vec![] });
+        let mut evidence = Evidence::default();
+        for command in [decide, Command::Forget(vec![txn])] {
+            evidence.record(COORDINATOR, command, &pending, &|_| Extent::default());
+        }
+        assert_eq!(evidence.finish(txn, PARTICIPANT, 1, Some(&Decision::Abort)), Some(commit));
     }
 }

@@ -161,3 +161,12 @@ class Stock:
 
 
 stocks = Table(Stock, tag="depot", key="item")
+
+
+@dataclass
+class Fare:
+    id: U32
+    cents: U32
+
+
+fares = Table(Fare, tag="id", replicated=True)

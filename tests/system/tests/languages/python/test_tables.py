@@ -127,6 +127,12 @@ class TableTest(unittest.TestCase):
         counts = "origins('web').count(), origins('web').range(lt=0).count()"
         self.assertEqual(self.evaluate(counts), (2, 1))
 
+    def test_replicated_table_is_readable_under_any_tag(self) -> None:
+        self.assertIs(SCHEMAS["fare"]["replicated"], True)
+        self.evaluate("[fares.insert(Fare(n, 10 * n)) for n in (1, 2)]")
+        self.evaluate("[bookings.insert(Booking('f', n, fares.get(n).cents)) for n in (1, 2)]")
+        self.assertEqual(self.evaluate("[it.cents for it in bookings.scan('f')]"), [10, 20])
+
     def test_rows_are_replaced_and_deleted(self) -> None:
         self.book(3)
         self.assertEqual(self.evaluate("bookings.next_id('f'), bookings.next_id('f')"), (3, 4))

@@ -112,6 +112,18 @@ test('omitted fields get their defaults, and an empty option stays empty', async
   );
 });
 
+test('replicated table is readable under any tag', async () => {
+  assert.equal(schemaOf('fare').replicated, true);
+  const shard = new Harness();
+  await run(shard, ({ fares }) => {
+    for (const id of [1, 2]) fares.insert({ id, cents: 10 * id });
+  });
+  assert.deepEqual(await run(shard, ({ fares }) => [1, 2].map((id) => fares.get(id))), [
+    { id: 1, cents: 10 },
+    { id: 2, cents: 20 },
+  ]);
+});
+
 test('selections follow the order and bounds of their index', async () => {
   const shard = await booked();
   for (const [selection, ids] of [

@@ -90,6 +90,12 @@ export const stocks = table('stock', {
   key: ['item'],
 });
 
+export const fares = table('fare', {
+  fields: { id: t.u32, cents: t.u32 },
+  tag: 'id',
+  replicated: true,
+});
+
 /** Never called: the build fails if the compiler accepts one of the marked lines. */
 export function typeErrors(row: RowOf<typeof bookings>): void {
   settings.total(1).sum() satisfies bigint;
