@@ -16,12 +16,15 @@ import pages
 import peers
 import revisions
 import scale
+import storage
 import tpcc
 import train
 import transfers
 from system import ROOT, Failure, describe, log
 
-BENCHMARKS = {"peers": peers, "scale": scale, "tpcc": tpcc, "transfers": transfers}
+BENCHMARKS = {
+    "peers": peers, "scale": scale, "storage": storage, "tpcc": tpcc, "transfers": transfers,
+}
 
 
 def parse():
@@ -100,6 +103,15 @@ def parse():
         ("--shards", positive(int), 8, "number of shards"),
         ("--seconds", positive(float), 180, "duration of a put workload on the large database"),
         ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
+    )
+    command(
+        "storage", "measure one node on a slow disk, its restarts and its memory",
+        *common, rounds[1],
+        ("--keys", positive(int), 3_000_000, "number of keys"),
+        ("--memory", positive(int), 512, "the node's memory budget in MiB"),
+        ("--base-aspen", path, None, "a baseline server to compare with"),
+        ("--base-load", path, None, "the baseline's load generator"),
+        ("--base-build", str, None, "commit and profile of the baseline"),
     )
     command(
         "train", "run the workload for profile-guided optimization", *common,

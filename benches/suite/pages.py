@@ -21,11 +21,15 @@ def results_file(output, name):
 
 def generate(output):
     """Yields the name and text of each file that shows results."""
-    files = (results_file(output, name) for name in ("peers", "scale", "tpcc", "transfers"))
-    peers, scale, tpcc, bank = (json.loads(it.read_text()) if it.exists() else None for it in files)
+    def saved(name):
+        file = results_file(output, name)
+        return json.loads(file.read_text()) if file.exists() else None
+
+    peers, scale, disk, tpcc, bank = map(saved, ("peers", "scale", "storage", "tpcc", "transfers"))
     yield section("README.md", readme(peers) if peers else [])
     yield section("docs/performance.md", performance(peers) if peers else [])
     yield section("docs/operations/sizing.md", sizing(scale) if scale else [])
+    yield section("docs/storage.md", storage(disk) if disk else [])
     yield section("docs/tpcc.md", orders(tpcc) if tpcc else [])
     yield section("docs/transfers.md", transfers(bank) if bank else [])
     if peers:
@@ -201,6 +205,23 @@ def sizing(results):
         f"small database, and {large['elections']} on the large one.")
     yield table(["per node", *head], rows("sizes", lambda it: f"{it >> 20:,} MiB"))
     yield table(["duration", *head], rows("times", lambda it: f"{it:.1f} s"))
+
+
+def storage(results):
+    current, baseline = results["current"], results.get("baseline")
+
+    def compared(name, value):
+        base = baseline["results"].get(name)
+        return [number(base), f"{number(value / base)}x"] if base else ["-", "-"]
+
+    setup = f"{results['keys']:,} keys, with `{current['flags']}`."
+    if baseline:
+        setup += f" The baseline ({results['base_build']}) ran with `{baseline['flags']}`."
+    yield f"{setup} See the raw [results](../benches/results/storage.json)."
+    yield table(["", "this build", *(["baseline", "ratio"] if baseline else [])], (
+        [name, number(value), *(compared(name, value) if baseline else [])]
+        for name, value in sorted(current["results"].items())))
+    yield provenance(results)
 
 
 def chart(results):

@@ -31,6 +31,19 @@ groups:
         annotations:
           summary: Node {{ $labels.node }} is lagging on shard {{ $labels.shard }}.
           remedy: Check CPU and disk load, and `aspen function stats` for expensive functions.
+      - alert: AspenDiskFilling
+        expr: predict_linear(aspen_disk_free_bytes[6h], 86400) < aspen_disk_reserve_bytes
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: Node {{ $labels.node }} will run out of disk space within a day.
+          remedy: Add disk space or nodes, or delete data.
+      - alert: AspenDiskFull
+        expr: aspen_disk_alarm == 1
+        labels: {severity: page}
+        annotations:
+          summary: The shards on node {{ $labels.node }} refuse writes that add data.
+          remedy: Add disk space, or reduce `aspen cluster retention` and then delete data.
       - alert: AspenSlowDisk
         expr: histogram_quantile(0.99, rate(aspen_log_commit_duration_seconds_bucket[5m])) > 0.1
         for: 5m

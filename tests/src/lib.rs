@@ -3,7 +3,7 @@
 //! The tests themselves are in `tests/tests`, one file or directory for each area.
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `fuzz`, `guests`, `share`, `sweep`, `tables`, `typed`: standalone inputs and tools
+//! - `fuzz`, `guests`, `share`, `sweep`, `tables`, `tamper`, `typed`: standalone inputs and tools
 //! - `history`: recording the reads and writes of clients, and checking them for strict
 //!   serializability
 //! - `hostile`: arbitrary well-formed requests from an authenticated client
@@ -22,6 +22,8 @@ pub mod share;
 #[cfg(madsim)]
 pub mod sweep;
 pub mod tables;
+#[cfg(not(madsim))]
+pub mod tamper;
 #[cfg(not(madsim))]
 pub mod typed;
 

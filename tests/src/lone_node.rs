@@ -83,7 +83,7 @@ impl Store {
         let transport = Arc::new(Alone(identity.address));
         let states = path.to_path_buf();
         let config =
-            NodeConfig { identity, states, timing, clock: clock.clone(), cache_bytes: None };
+            NodeConfig { identity, states, timing, clock: clock.clone(), memory_bytes: None };
         let node = ShardedRaftNode::start(config, log, transport, functions).await.unwrap();
         let has_all = |shard| {
             let status = node.shard_status(shard).unwrap();

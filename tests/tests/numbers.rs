@@ -306,10 +306,8 @@ fn on_disk() -> Vec<Phrase> {
         ),
         ("share of {} per node", vec![bytes(log / node("LOG_SHARED_DIVISOR"))]),
         ("twice the size of the logs plus {}", vec![bytes(2 * store("LOG_SEGMENT_BYTES"))]),
-        ("memtables, per replica | two of {}", vec![bytes(store("MEMTABLE_BYTES_MAX"))]),
-        ("caches, per replica | two of {}", vec![bytes(store("STATE_PAGE_CACHE_KIB") << 10)]),
-        ("per node | 1/{} of the memory", vec![store("RECORD_CACHE_MEMORY_DIVISOR").to_string()]),
-        ("log entries, per replica | {}", vec![bytes(store("LOG_CACHE_BYTES_MAX"))]),
+        ("minimum budget is {}", vec![bytes(aspen_store::MEMORY_BYTES_MIN)]),
+        ("have a fixed budget of {}", vec![bytes(aspen_store::MEMORY_BYTES_DEFAULT)]),
         ("segment files of {}", vec![bytes(store("LOG_SEGMENT_BYTES"))]),
     ]
 }

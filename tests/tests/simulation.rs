@@ -153,8 +153,7 @@ fn simulation_regression_scenarios_pass() {
             "--shards 3 --fault members --fault crash",
         ),
         // Seed 370. SQLite detects malformed pages but not a corrupt value, so a replica with a
-        // corrupt state file diverged. Rows now have checksums, verified on each read and after an
-        // unclean shutdown.
+        // corrupt state file diverged. Pages now have checksums, verified on each read.
         //
         // Seed 102080. A file's format version was corrupted, so the state was rejected as
         // belonging to a newer binary instead of being rebuilt. The version is now stored with its
@@ -190,9 +189,8 @@ fn simulation_regression_scenarios_pass() {
         // snapshot was older, so as leader it kept resending the snapshot and nothing else. Now a
         // replica opens with a snapshot that covers its purged log.
         ("a log is behind its state", "--fault fulldisk --fault crash --fault oneway"),
-        // Seed 7991. The SQLite index of leased keys has no checksums. A corrupt entry went
-        // undetected and stopped the replica when the lease expired. Now index entries are checked
-        // against their rows.
+        // Seed 7991. The SQLite index of leased keys had no checksums. A corrupt entry went
+        // undetected and stopped the replica when the lease expired. Page checksums now cover it.
         ("an index changes on the disk", "--fault statelost --workload leases"),
         // Seed 176. A snapshot scan takes three steps per shard, and one lost response restarted
         // it, so a scan of eight shards could run forever. Each step is now retried individually.

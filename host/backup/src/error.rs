@@ -20,6 +20,11 @@ pub enum BackupError {
         path: PathBuf,
         source: std::io::Error,
     },
+    /// A continuous backup has run out of disk space.
+    #[snafu(display(
+        "the backup's disk is full: {source}; free up space, or restart with a shorter --keep"
+    ))]
+    DiskFull { source: Box<BackupError> },
     /// The directory for a new backup is not empty.
     #[snafu(display("{} is not empty: use a new directory for each backup", path.display()))]
     NotEmpty { path: PathBuf },
@@ -105,6 +110,16 @@ pub enum BackupError {
     /// The new node's key count differs from the backup's.
     #[snafu(display("restored {found} keys, but the backup contains {expected}"))]
     Keys { found: u64, expected: u64 },
+}
+
+impl BackupError {
+    /// Returns true if a write failed for lack of disk space.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        use std::io::ErrorKind::{QuotaExceeded, StorageFull};
+        std::iter::successors(std::error::Error::source(self), |&error| error.source())
+            .filter_map(|error| error.downcast_ref::<std::io::Error>())
+            .any(|error| matches!(error.kind(), StorageFull | QuotaExceeded))
+    }
 }
 
 /// Formats the restorable time ranges for display.

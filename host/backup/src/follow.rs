@@ -95,7 +95,9 @@ pub async fn follow(
                 follower.run(options.every, progress, &stop, &report).await
             };
             match ended.await {
-                Err(error) if stop.peek().is_none() => fails(error, &report).await?,
+                Err(error) if stop.peek().is_none() => {
+                    fails(prune_if_full(error, files, options, progress), &report).await?;
+                }
                 Ok(()) if stop.peek().is_none() => {}
                 ended => return ended,
             }
@@ -158,7 +160,7 @@ async fn keep_base(
         match since.filter(|_| is_due) {
             Some(since) => match base(client, files, since, options, report).await {
                 Ok(manifest) => progress.base.set(Some(manifest.time)),
-                Err(error) => fails(error, report).await?,
+                Err(error) => fails(prune_if_full(error, files, options, progress), report).await?,
             },
             None => sleep(RETRY.max(started.elapsed() * CHECK_PAUSE_FACTOR)).await,
         }
@@ -213,6 +215,27 @@ async fn fails(error: BackupError, report: &impl Fn(FollowEvent<'_>)) -> Result<
     report(FollowEvent::Failed(&error));
     sleep(RETRY).await;
     Ok(())
+}
+
+/// Prunes expired data if `error` is due to a full disk, on which the full backup that normally
+/// triggers pruning cannot complete. Returns the error to report.
+fn prune_if_full(
+    error: BackupError,
+    files: &Files,
+    options: FollowOptions,
+    progress: &Progress,
+) -> BackupError {
+    if !error.is_disk_full() {
+        return error;
+    }
+    let pruned = window_start(options, progress.time.get()).map(|first| prune(files, first));
+    BackupError::DiskFull { source: Box::new(pruned.and_then(Result::err).unwrap_or(error)) }
+}
+
+/// Returns the earliest time that must remain restorable when the cluster's time is `time`.
+fn window_start(options: FollowOptions, time: u64) -> Option<u64> {
+    // Pruning cannot be undone, so both the cluster's clock and this machine's must allow it.
+    options.keep.map(|keep| time.min(now()).saturating_sub(millis(keep)))
 }
 
 fn now() -> u64 {
@@ -406,8 +429,7 @@ async fn base(
     }
     let manifest = create(named(if is_unfinished && can_resume { last } else { last + 1 })).await?;
     report(FollowEvent::Base(&manifest));
-    // Pruning cannot be undone, so both the cluster's clock and this machine's must allow it.
-    let first = options.keep.map(|keep| manifest.time.min(now()).saturating_sub(millis(keep)));
+    let first = window_start(options, manifest.time);
     // If pruning fails, the backup has still succeeded. The next backup retries the pruning.
     if let Some(Err(error)) = first.map(|first| prune(files, first)) {
         report(FollowEvent::Failed(&error));

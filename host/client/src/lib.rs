@@ -113,10 +113,11 @@ pub use aspen_core::val::Val;
 pub use aspen_core::view::Item;
 pub use aspen_core::view::{Alias, AliasTarget, Canary, Record};
 pub use aspen_net::{PeerAddr, PeerId, Relay, RelayError, Secret, Ticket, TicketError, Transport};
+pub use aspen_protocol::SpaceStatus;
 pub use aspen_protocol::{
     BudgetUsage, ClientUsage, ClusterInfo, ComponentInfo, DiskUse, ErrorReply, Holdings, LeaseInfo,
-    NodeMetrics, NodePaths, NodeStatus, ReplicaStatus, ScanToken, TimingStatus, TokenError,
-    WatchToken,
+    MemoryUse, NodeMetrics, NodePaths, NodeStatus, ReplicaStatus, ScanToken, TimingStatus,
+    TokenError, WatchToken,
 };
 pub use bytes::Bytes;
 pub use client::Client;

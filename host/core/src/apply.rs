@@ -163,6 +163,15 @@ fn run<S: State>(
     }
     let deploy = &Deploy { context, tenant: entry.tenant.as_ref() };
     match &entry.command {
+        Command::Upload(_) | Command::UploadPart(_) | Command::FinishUpload { .. }
+            if state.header().space_alarm =>
+        {
+            Ok(Refusal::DiskFull.into())
+        }
+        Command::SpaceAlarm(is_raised) => {
+            state.set_header(Header { space_alarm: *is_raised, ..state.header() });
+            Ok(Outcome::Ticked.into())
+        }
         Command::OpenSession => Ok(open_session(state, context).into()),
         Command::Transact(transact) => transact::run(state, context, transact, true),
         Command::Call(call) => call::run(state, functions, context, call, None),

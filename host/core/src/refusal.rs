@@ -269,6 +269,12 @@ pub enum Refusal {
     /// A call exceeded its entry's quantum, or is a timer's that must wait for the one before it.
     #[snafu(display("the call took longer than the scheduler expected: try again"))]
     Preempted,
+    /// The write would add data while one of the shard's nodes is low on disk space.
+    #[snafu(display(
+        "a node's disk is nearly full, so writes that add data are refused: add disk space, or \
+         reduce the retention and delete data (see `aspen status`)"
+    ))]
+    DiskFull,
 }
 
 /// A shard resource that is divided among tenants.

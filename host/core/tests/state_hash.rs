@@ -79,8 +79,8 @@ fn hash_is_pinned() {
         aspen_core::state::Header { profile: aspen_core::ids::ProfileId::new(2), ..model.header() };
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
-    assert_eq!((hash.keys, hash.bytes), (1, 71));
-    let want = "72c01587489209dd35b7ae4010be70d1596c54319011c6ee0cb86a14e3e2008f";
+    assert_eq!((hash.keys, hash.bytes), (1, 72));
+    let want = "ee77fccb9e1ffb0266b492f621f76e233f5e45c3afdc95f1045ed941d7a7d56a";
     assert_eq!(hash.to_string(), want);
 }
 

@@ -18,7 +18,7 @@ use crate::config::directory::Identity;
 use crate::error::{NodeError, RaftSnafu};
 use crate::limits::{
     APPEND_ENTRIES_MAX, DIGEST_CHECK_INTERVAL, HEARTBEAT_SHARE, LOG_BYTES_MAX, LOG_KEEP,
-    SNAPSHOT_INTERVAL, VACUUM_INTERVAL,
+    SCRUB_INTERVAL, SNAPSHOT_INTERVAL, VACUUM_INTERVAL,
 };
 
 /// A node's timeouts, intervals and snapshot frequency.
@@ -48,6 +48,8 @@ pub struct Timing {
     pub log_bytes: u64,
     /// The interval between checks for reclaimable disk space.
     pub vacuum: Duration,
+    /// The pause between two scrubs of all replicas.
+    pub scrub: Duration,
     /// The interval between digest comparisons with the other voters.
     pub digest_check: Duration,
 }
@@ -61,6 +63,7 @@ impl Default for Timing {
             log_keep: LOG_KEEP,
             log_bytes: LOG_BYTES_MAX,
             vacuum: VACUUM_INTERVAL,
+            scrub: SCRUB_INTERVAL,
             digest_check: DIGEST_CHECK_INTERVAL,
         }
     }
@@ -74,9 +77,8 @@ pub struct NodeConfig {
     pub states: PathBuf,
     pub timing: Timing,
     pub clock: Clock,
-    /// Memory limit of the record cache that all shards share, or `None` for 32 MiB. A limit of 0
-    /// disables the cache. It also determines how large a memtable can grow.
-    pub cache_bytes: Option<u64>,
+    /// The memory budget that sizes the memtables and caches of all shards, or `None` for 512 MiB.
+    pub memory_bytes: Option<u64>,
 }
 
 /// The clock that timestamps the entries a node proposes. Nothing else reads it.

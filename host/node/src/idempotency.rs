@@ -58,10 +58,15 @@ pub async fn expire(node: Weak<LocalNode>) {
     }
 }
 
+async fn has_expired_keys(replica: &Replica) -> bool {
+    let now = replica.now();
+    let expired = replica.reader.fetch(move |view, _| expired_keys(view, now, 1)).await;
+    expired.is_ok_and(|keys| !keys.is_empty())
+}
+
 /// Proposes one entry at a time, so that other requests are applied in between.
 async fn drain(replica: Arc<Replica>) {
-    let next = || replica.reader.read(|view, _| expired_keys(view, replica.now(), 1));
-    while replica.has_quorum() && next().is_ok_and(|keys| !keys.is_empty()) {
+    while has_expired_keys(&replica).await && replica.has_quorum() {
         let tick = replica.encoded_entry(Caller::LOCAL, None, Command::Tick);
         if replica.propose(tick).await.is_err() {
             return;

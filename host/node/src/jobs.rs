@@ -22,13 +22,13 @@ use crate::replication::{LocalNode, synced_leader};
 
 /// Returns the jobs that a shard stores.
 pub async fn list(node: &LocalNode, shard: ShardId) -> Result<Vec<Job>, ErrorReply> {
-    synced_leader(node, shard).await?.reader.read(|view, _| Job::all(view)).map_err(failed)
+    synced_leader(node, shard).await?.reader.fetch(|view, _| Job::all(view)).await.map_err(failed)
 }
 
 /// Returns the state of the jobs, if this node runs them.
-pub fn health(node: &LocalNode) -> Option<JobHealth> {
+pub async fn health(node: &LocalNode) -> Option<JobHealth> {
     let replica = led_replica(node)?;
-    let all = replica.reader.read(|view, _| Job::all(view)).ok()?;
+    let all = replica.reader.fetch(|view, _| Job::all(view)).await.ok()?;
     let running = || all.iter().filter(|job| job.is_running());
     Some(JobHealth {
         running: running().count() as u64,
@@ -62,12 +62,13 @@ pub async fn run(node: Weak<LocalNode>, connect: impl Fn() -> BoxFuture<Result<C
             continue;
         };
         // A replica that cannot be read stops, and reports that in its status.
-        let changed = replica.reader.read_cached(|view, _| {
+        let changed = replica.reader.fetch(|view, _| {
             if Internal::is_restoring(view)? { Ok(None) } else { Job::last_change(view) }
         });
+        let changed = changed.await;
         if let Some(revision) = changed.ok().flatten().filter(|it| Some(*it) != seen) {
             seen = Some(revision);
-            for job in replica.reader.read(|view, _| Job::all(view)).unwrap_or_default() {
+            for job in replica.reader.fetch(|view, _| Job::all(view)).await.unwrap_or_default() {
                 if job.is_running() && started.insert(job.id) {
                     running.push(Box::pin(run_one(connect(), job)));
                 }
@@ -75,7 +76,7 @@ pub async fn run(node: Weak<LocalNode>, connect: impl Fn() -> BoxFuture<Result<C
         }
         if next_sweep <= Instant::now() {
             next_sweep = Instant::now() + STAGING_CHECK_INTERVAL;
-            if let Ok(Some(alias)) = abandoned_alias(&replica) {
+            if let Ok(Some(alias)) = abandoned_alias(&replica).await {
                 let client = connect();
                 running.push(Box::pin(async move {
                     // After a failure, the next check tries again.
@@ -103,11 +104,12 @@ fn led_replica(node: &LocalNode) -> Option<Arc<Replica>> {
 }
 
 /// Returns a staging alias that has had no job for a long time.
-fn abandoned_alias(replica: &Replica) -> Result<Option<Name>, HostError> {
-    replica.reader.read(|view, _| {
+async fn abandoned_alias(replica: &Replica) -> Result<Option<Name>, HostError> {
+    let now = replica.now();
+    let found = replica.reader.fetch(move |view, _| {
         let mut aliases = view.components().aliases()?;
         aliases.retain(|(name, alias)| {
-            name.is_staging() && replica.now().since(alias.current().time) > STAGING_IDLE_MS
+            name.is_staging() && now.since(alias.current().time) > STAGING_IDLE_MS
         });
         if !aliases.is_empty() {
             for job in Job::all(view)?.iter().filter(|job| job.is_running()) {
@@ -115,5 +117,6 @@ fn abandoned_alias(replica: &Replica) -> Result<Option<Name>, HostError> {
             }
         }
         Ok(aliases.pop().map(|(name, _)| name))
-    })
+    });
+    found.await
 }

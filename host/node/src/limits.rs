@@ -462,6 +462,46 @@ pub const LOG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// that deleted rows are reclaimed even if no more writes arrive.
 pub const VACUUM_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The pause between two scrubs of a node's replicas.
+pub const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The time from startup to the first scrub, in which requests warm the caches.
+pub const SCRUB_DELAY: Duration = Duration::from_secs(600);
+
+/// The pause after each step of a scrub. It limits the scrub to 4 MiB per second.
+pub const SCRUB_PAUSE: Duration = Duration::from_millis(62);
+
+/// The interval at which a node looks for replicas that corruption has stopped.
+pub const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after a repair has failed, for example on a full disk. An attempt reads all of the
+/// replica's files.
+pub const REPAIR_RETRY: Duration = Duration::from_secs(60);
+
+/// The interval at which a starting replica logs how much of its log it has replayed.
+pub const REPLAY_REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often a node measures its free disk space. At 100 MB/s, it notices a shortage 10 MB late.
+pub const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The fixed part of a node's disk reserve. It absorbs the writes that arrive before a leader
+/// learns of the space alarm, and the log entries of deletes and refused writes.
+pub const SPACE_MARGIN_BYTES: u64 = 256 << 20;
+
+/// On a small disk, [`SPACE_MARGIN_BYTES`] is reduced to the disk's size divided by this.
+pub const SPACE_MARGIN_DIVISOR: u64 = 4;
+
+/// The space alarm clears when free space exceeds the reserve by the margin divided by this. Under
+/// the alarm, the logs may grow by the same amount between snapshots.
+pub const SPACE_SLACK_DIVISOR: u64 = 4;
+
+/// How often a node vacuums its shards under the space alarm.
+pub const ALARM_VACUUM_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Under the space alarm, a transaction that deletes nothing is refused if its values exceed this
+/// size, even if it replaces larger ones. Its values then stay out of the log.
+pub const ALARM_WRITE_BYTES_MAX: usize = 1024;
+
 /// Minimum interval between membership refreshes triggered by rejecting an unknown peer.
 pub const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 

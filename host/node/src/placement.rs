@@ -5,6 +5,7 @@
 //! replica (`host.rs`), or changing membership (`reconfigure.rs`) toward its target (`target.rs`).
 //! `address.rs` handles address changes, `recover.rs` refetches lost state, and
 //! `leader_balancing.rs` spreads leadership across nodes. `zones.rs` spreads replicas across zones.
+//! `repair.rs` scrubs replicas and reopens corrupt ones.
 
 mod address;
 mod bootstrap;
@@ -15,6 +16,7 @@ mod map;
 mod reconcile;
 mod reconfigure;
 mod recover;
+mod repair;
 mod target;
 mod version_gate;
 mod zones;
@@ -29,6 +31,7 @@ pub use leader_balancing::balance_leaders;
 pub use map::{discover_members, follow, reload_map};
 pub use reconcile::reconcile;
 pub use recover::WAITS_FOR_SNAPSHOT;
+pub use repair::{repair_replicas, scrub_replicas};
 pub use version_gate::check_version;
 #[cfg(test)]
 pub use version_gate::{PROTOCOL_KEY, raise};

@@ -25,7 +25,7 @@ use crate::peer::{
 };
 use crate::placement::{PROTOCOL_KEY, raise};
 use crate::replica::Replica;
-use crate::replication::system;
+use crate::replication::system::{self, SystemValues};
 use crate::{Clock, Identity, NodeConfig, ShardedRaftNode, Timing, WasmFunctions, placement};
 
 const SHARD: ShardId = ShardId::new(0);
@@ -110,7 +110,7 @@ async fn node_on(
     let log = aspen_store::Log::open(directory.join("log"), identity.store()).unwrap();
     let states = directory.into();
     let timing = Timing::default();
-    let config = NodeConfig { identity, states, timing, clock, cache_bytes: None };
+    let config = NodeConfig { identity, states, timing, clock, memory_bytes: None };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
     ShardedRaftNode::start(config, log, transport, functions).await.unwrap()
 }
@@ -260,7 +260,8 @@ async fn join_and_protocol_upgrade_are_serialized() {
 
     let map = system::latest::<Placement>(node, PLACEMENT_KEY).await.unwrap().value;
     let mut old_reads = vec![];
-    assert!(system::read::<u32>(node, PROTOCOL_KEY, &mut old_reads).unwrap() < next);
+    let values = SystemValues::fetch(node, &[PROTOCOL_KEY]).await.unwrap().unwrap();
+    assert!(values.read::<u32>(PROTOCOL_KEY, &mut old_reads).unwrap() < next);
     raise(node, &map, next).await.unwrap();
     let join = PlacementChange::AddNode { address: format!("{}@127.0.0.1:1", "07".repeat(32)) };
     let joined = placement::change(
@@ -273,14 +274,14 @@ async fn join_and_protocol_upgrade_are_serialized() {
 
     // An update that read the old version is retried.
     let runs = AtomicU32::new(0);
-    let change = |run: &mut u32, _: &mut Vec<WriteOp>, reads: &mut Vec<Read>| {
+    let change = |run: &mut u32, _: &mut Vec<WriteOp>, _: &SystemValues, reads: &mut Vec<Read>| {
         *run = runs.fetch_add(1, Ordering::Relaxed);
         if *run == 0 {
             reads.extend_from_slice(&old_reads);
         }
         Ok(true)
     };
-    assert!(system::update_reading(node, "run", change).await.unwrap().value > 0);
+    assert!(system::update_reading(node, "run", &[], change).await.unwrap().value > 0);
     store.close().await;
 }
 

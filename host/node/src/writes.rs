@@ -27,7 +27,7 @@ use crate::limits::{BATCH_LOCK_WAIT, BATCHED_CALL_MAX, LOCKED_WAIT, LOG_WORK};
 use crate::monitoring::{Waits, add_elapsed};
 use crate::peer::ComponentSource;
 use crate::replica::Replica;
-use crate::replication::{LocalNode, local_leader};
+use crate::replication::{LocalNode, local_leader, shed_large_write};
 
 /// The scheduler's treatment of a batch.
 struct Schedule {
@@ -91,6 +91,7 @@ pub async fn write(
                 _ => rand::random(),
             };
             let tenant = from.tenant(&command);
+            let command = shed_large_write(&replica, command);
             let claim = from.claim.as_deref().cloned().map(Box::new);
             let layout = from.layout;
             let entry = Entry {

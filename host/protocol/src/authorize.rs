@@ -149,7 +149,7 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::Reserve(_) | Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             grant.require(Permission::Admin)
         }
-        Command::Noop | Command::Conclude(_) | Command::Forget(_) => {
+        Command::Noop | Command::Conclude(_) | Command::Forget(_) | Command::SpaceAlarm(_) => {
             grant.require(Permission::Admin)
         }
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => {

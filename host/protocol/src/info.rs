@@ -103,6 +103,7 @@ pub struct NodeStatus {
     /// How the node reaches the other members.
     pub paths: NodePaths,
     pub timing: Box<TimingStatus>,
+    pub space: Box<SpaceStatus>,
 }
 
 /// A node's Raft timeouts, and the round-trip times from which they are derived.
@@ -192,6 +193,18 @@ pub struct DiskUse {
     pub state_files: u64,
     /// The size of the snapshot files.
     pub snapshots: u64,
+    pub space: SpaceStatus,
+}
+
+/// The capacity of a node's disk in bytes. All sizes are zero if it cannot be measured.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpaceStatus {
+    pub total: u64,
+    pub free: u64,
+    /// The free space that the node needs for maintenance. Below it, the space alarm is raised.
+    pub reserve: u64,
+    /// True if the space alarm is raised, so the node's shards refuse writes that add data.
+    pub is_alarmed: bool,
 }
 
 /// A page of a shard's leases, ordered by id.

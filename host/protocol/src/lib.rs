@@ -37,9 +37,9 @@ pub use error::ErrorReply;
 pub use info::{
     BudgetUsage, ChangesPage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse,
     Holdings, LeaseInfo, LeasePage, NodePaths, NodeStatus, ReplayedCall, ReplicaStatus,
-    TimingStatus, ViewInfo,
+    SpaceStatus, TimingStatus, ViewInfo,
 };
-pub use metrics::{JobHealth, NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
+pub use metrics::{JobHealth, MemoryUse, NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
 pub use parameters::{
     ChangesFrom, ChangesRequest, Consistency, JoinProof, LiveCursor, LiveUpdate, PROTOCOL_VERSION,
     Query, ScanRequest, UNROUTED,

@@ -24,6 +24,7 @@ pub struct NodeMetrics {
     pub clock_ahead_ms: i64,
     pub timing: TimingStatus,
     pub disk: DiskUse,
+    pub memory: MemoryUse,
     /// The node's replicas, including its system group replica.
     pub replicas: Vec<ReplicaStatus>,
     /// Client requests by kind.
@@ -37,6 +38,21 @@ pub struct NodeMetrics {
     /// The usage of each principal in the access list that has sent requests.
     pub clients: Vec<(Name, ClientUsage)>,
     pub activity: NodeActivity,
+}
+
+/// A node's memory budget and usage, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemoryUse {
+    pub budget: u64,
+    /// The process's resident memory, or `None` if the node shares its process.
+    pub resident: Option<u64>,
+    /// Unflushed writes.
+    pub memtables: u64,
+    pub record_cache: u64,
+    /// An upper bound on SQLite's page caches.
+    pub page_cache: u64,
+    /// Recent Raft log entries.
+    pub log_cache: u64,
 }
 
 /// Metrics on a node's background work and conflicts.

@@ -39,8 +39,8 @@ pub struct ListenConfig {
     pub relay: RelayChoice,
     /// Applies to this run only.
     pub congestion: CongestionControl,
-    /// See [`aspen_node::NodeConfig::cache_bytes`]. Applies to this run only.
-    pub cache_bytes: Option<u64>,
+    /// See [`aspen_node::NodeConfig::memory_bytes`]. Applies to this run only.
+    pub memory_bytes: Option<u64>,
 }
 
 /// The relay that the user chose for a node.

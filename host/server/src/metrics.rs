@@ -80,6 +80,7 @@ impl Collector for Nodes {
         let out = &mut encoder;
         self.nodes(out)?;
         self.disks(out)?;
+        self.memory(out)?;
         self.replicas(out)?;
         self.requests(out)?;
         self.activity(out)?;
@@ -240,10 +241,36 @@ impl Nodes {
         };
         let help = "Disk space used by the node, in bytes.";
         gauges(out, "disk_bytes", help, self.0.iter().flat_map(parts))?;
+        let help = "Free space on the node's disk, in bytes.";
+        gauges(out, "disk_free_bytes", help, self.each(|node| node.disk.space.free as f64))?;
+        let help = "Free disk space in bytes below which the node raises the space alarm.";
+        gauges(out, "disk_reserve_bytes", help, self.each(|node| node.disk.space.reserve as f64))?;
+        let help = "1 if the node's shards refuse writes that add data, for lack of disk space.";
+        let alarms = self.each(|node| f64::from(u8::from(node.disk.space.is_alarmed)));
+        gauges(out, "disk_alarm", help, alarms)?;
         let help = "Size of the retained log entries, in bytes.";
         gauges(out, "log_entries_bytes", help, self.each(|node| node.disk.log as f64))?;
         let help = "Log size in bytes that triggers snapshots and log compaction.";
         gauges(out, "log_entries_limit_bytes", help, self.each(|node| node.disk.log_max as f64))
+    }
+
+    fn memory(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "The node's memory budget, in bytes.";
+        gauges(out, "memory_budget_bytes", help, self.each(|node| node.memory.budget as f64))?;
+        let help = "Resident memory in bytes; 0 if the node shares its process.";
+        let resident = self.each(|node| node.memory.resident.unwrap_or(0) as f64);
+        gauges(out, "memory_resident_bytes", help, resident)?;
+        let parts = |node: &NodeMetrics| {
+            let parts = [
+                ("memtables", node.memory.memtables),
+                ("record_cache", node.memory.record_cache),
+                ("page_cache", node.memory.page_cache),
+                ("log_cache", node.memory.log_cache),
+            ];
+            parts.map(|(part, bytes)| (with(of(node), "part", part), bytes as f64))
+        };
+        let help = "Memory used by memtables and caches, in bytes; an upper bound for page caches.";
+        gauges(out, "memory_bytes", help, self.0.iter().flat_map(parts))
     }
 
     fn replicas(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {

@@ -89,7 +89,7 @@ pub struct BoundServer {
     listen: Option<SocketAddr>,
     functions: aspen_functions::Options,
     is_restoring: bool,
-    cache_bytes: Option<u64>,
+    memory_bytes: Option<u64>,
 }
 
 /// A serving node.
@@ -143,7 +143,7 @@ impl BoundServer {
         let cache = Some(CodeCache::for_node(directory.path()));
         let functions = aspen_functions::Options { cache, check, ..Default::default() };
         let is_restoring = false;
-        let cache_bytes = listen_config.cache_bytes;
+        let memory_bytes = listen_config.memory_bytes;
         Ok(BoundServer {
             directory,
             transport,
@@ -151,7 +151,7 @@ impl BoundServer {
             listen,
             functions,
             is_restoring,
-            cache_bytes,
+            memory_bytes,
         })
     }
 
@@ -210,7 +210,7 @@ impl BoundServer {
             listen,
             functions,
             is_restoring,
-            cache_bytes,
+            memory_bytes,
         } = self;
         let log =
             if is_restoring { directory.open_log_to_restore()? } else { directory.open_log()? };
@@ -224,7 +224,7 @@ impl BoundServer {
         let clock = Clock::system();
         let is_moved = identity != known;
         let config =
-            NodeConfig { identity: identity.clone(), states: path, timing, clock, cache_bytes };
+            NodeConfig { identity: identity.clone(), states: path, timing, clock, memory_bytes };
         let node = ShardedRaftNode::start(config, log, transport.clone(), functions).await?;
         let joined_at = known.peers.iter().find(|peer| peer.id == address.id).copied();
         let before = if is_moved { known.address } else { joined_at.unwrap_or(address) };

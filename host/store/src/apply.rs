@@ -11,6 +11,7 @@
 
 mod batch;
 mod entry;
+mod prefetch;
 mod snapshot_builder;
 mod state_machine;
 mod verifier;

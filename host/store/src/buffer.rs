@@ -14,9 +14,10 @@ mod digests;
 mod flusher;
 mod live_state;
 mod overlay;
-mod prefetch;
+mod read_latency;
 
 pub use buffered_state::BufferedState;
 pub use flusher::{FileResult, Flusher};
 pub use live_state::{LiveState, Status};
 pub use overlay::OverlayView;
+pub use read_latency::ReadLatency;

@@ -161,10 +161,12 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Returns true if a file is missing or too short.
+    /// Returns true if a file is missing or too short, or has an unreadable sector.
     pub(crate) fn is_missing_data(&self) -> bool {
         let kinds = [std::io::ErrorKind::NotFound, std::io::ErrorKind::UnexpectedEof];
-        matches!(self, Self::File { source, .. } if kinds.contains(&source.kind()))
+        let Self::File { what, source, .. } = self else { return false };
+        kinds.contains(&source.kind())
+            || (what.starts_with("reading") && source.raw_os_error() == Some(libc::EIO))
     }
 }
 

@@ -18,10 +18,12 @@ use snafu::ResultExt;
 
 use crate::error::{FileSnafu, StoreError};
 use crate::limits::{
-    COPY_FREE_BYTES_MIN, WRITE_BACK_BYTES, WRITE_BACK_CHECK_INTERVAL, WRITE_BACK_COST_BYTES,
-    WRITE_BACK_WINDOW_BYTES,
+    WRITE_BACK_BYTES, WRITE_BACK_CHECK_INTERVAL, WRITE_BACK_COST_BYTES, WRITE_BACK_WINDOW_BYTES,
 };
 use crate::throttle::IoThrottle;
+
+/// The suffix of a database's checkpoint marker.
+pub const CHECKPOINT_SUFFIX: &str = "-checkpoint";
 
 /// Writes everything in `path` to disk.
 pub fn sync(path: &Path) -> Result<(), StoreError> {
@@ -103,6 +105,7 @@ fn walk(directory: &Path) -> Vec<PathBuf> {
 pub fn remove_database(path: &Path) -> Result<(), StoreError> {
     remove(&with_suffix(path, "-wal"))?;
     remove(&with_suffix(path, "-shm"))?;
+    remove(&with_suffix(path, CHECKPOINT_SUFFIX))?;
     remove(path)
 }
 
@@ -201,14 +204,6 @@ pub fn names(dir: &Path) -> Result<Vec<String>, StoreError> {
     read().context(FileSnafu { what: "listing", path: dir })
 }
 
-/// Returns true if the disk holding `path` can fit a copy of this size with [`COPY_FREE_BYTES_MIN`]
-/// left for other writes. Also returns true if free space cannot be determined.
-pub fn has_capacity(path: &Path, bytes: u64) -> bool {
-    let space = rustix::fs::statvfs(directory_of(path))
-        .map_or(u64::MAX, |disk| disk.f_bavail * disk.f_frsize);
-    space >= bytes + COPY_FREE_BYTES_MIN
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -246,14 +241,5 @@ mod tests {
             growing.checked_at -= WRITE_BACK_CHECK_INTERVAL;
             assert_eq!(growing.write_back(&IoThrottle::unlimited()).unwrap(), written);
         }
-    }
-
-    #[test]
-    fn storage_copy_requires_disk_headroom() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("state.db");
-        let disk = rustix::fs::statvfs(dir.path()).unwrap();
-        assert!(!has_capacity(&path, disk.f_blocks * disk.f_frsize));
-        assert!(has_capacity(Path::new("/nowhere/at/all"), 1));
     }
 }

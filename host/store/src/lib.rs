@@ -21,10 +21,12 @@
 //! - `runtime`: openraft's runtime, workers and their threads; the simulation's clock
 //! - `types`: the openraft type configuration
 //! - `error`: storage errors and their remedies
+//! - `space`: free disk space, and its use by snapshots and vacuums
 //! - `throttle`: the rate limiter for background I/O
 //! - `files`: durable file operations
-//! - `log`: the Raft log's segments, journal and single writer
 //! - `memtable`: sorted writes in memory
+//! - `memory`: a node's memory budget
+//! - `log`: the Raft log's segments, journal and single writer
 //! - `state`: a shard's SQLite state file and change log segments
 //! - `buffer`: write buffering and flushes
 //! - `snapshot`: the snapshot that a shard keeps, sends and receives
@@ -49,13 +51,16 @@ mod types;
 
 mod error;
 
+mod space;
 mod throttle;
 
 mod files;
 
-mod log;
-
 mod memtable;
+
+mod memory;
+
+mod log;
 
 mod state;
 
@@ -86,19 +91,20 @@ pub use files::sim_files;
 pub use files::{directory_of, remove_directory};
 #[doc(hidden)]
 pub use formats::StoreFormats;
-pub use limits::{
-    APPLY_STACK_BYTES, RECORD_CACHE_BYTES_DEFAULT, RECORD_CACHE_MEMORY_DIVISOR, UNDO_BYTES_MAX,
-};
+pub use limits::{APPLY_STACK_BYTES, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, UNDO_BYTES_MAX};
 pub use log::{EntryError, Log, LogDirectory, ShardLog, decode_entry, encode_entry};
-pub use memtable::{RecordCache, memtable_budget};
-pub use read::{ChangesRead, Gate, HistoryRefusal, PinnedView, StateReader};
+pub use memory::MemoryBudget;
+pub use read::{ChangesRead, Gate, HistoryRefusal, PinnedView, Scrub, StateReader};
 pub use recovery::{Divergence, ReplicaFiles, examine, recorded_divergence};
 pub use replay::Replay;
 pub use replica::{ApplyObserver, CallRun};
 #[cfg(madsim)]
 pub use runtime::sim_cost;
-pub use runtime::{Pool, Runtime, Supervisor, TimeScale, Worker, spawn};
+pub use runtime::{Pool, Runtime, Supervisor, TimeScale, Worker, on_reader, spawn};
 pub use snapshot::{Snapshot, SnapshotFile, SnapshotReceiver, Snapshots};
+pub use space::{DiskSpace, SpaceBudget};
+#[doc(hidden)]
+pub use state::checksum_vfs;
 pub use throttle::IoThrottle;
 pub use types::{
     EncodedOutcomes, LogId, Proposal, RaftEntry, SnapshotMeta, StoredMembership, TypeConfig, Vote,

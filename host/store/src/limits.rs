@@ -12,7 +12,7 @@ use std::time::Duration;
 /// stack, and `aspen-node` asserts that it is large enough.
 pub const APPLY_STACK_BYTES: usize = 18 << 20;
 
-/// Stack size for flush and prefetch threads, whose SQLite calls do not recurse deeply.
+/// Stack size for flush and reader threads, whose SQLite calls do not recurse deeply.
 #[cfg(not(madsim))]
 pub const FLUSH_STACK_BYTES: usize = 2 << 20;
 
@@ -28,6 +28,67 @@ pub const POOL_THREADS_PER_CORE: usize = 2;
 /// machines.
 #[cfg(not(madsim))]
 pub const POOL_THREADS_MIN: usize = 4;
+
+/// Minimum number of threads that read from disk. Cloud volumes need about this many requests in
+/// flight to reach their rated IOPS.
+pub const READER_THREADS: usize = 32;
+
+/// Maximum number of readers that run scans and other long reads. The rest stay available for gets,
+/// apply and replication.
+pub const LONG_READS_MAX: usize = 24;
+
+/// Maximum number of threads that a pool adds in place of those that wait for a slow disk.
+#[cfg(not(madsim))]
+pub const SPARE_THREADS_MAX: usize = 32;
+
+// Memory.
+
+/// The memory budget of an embedded node.
+pub const MEMORY_BYTES_DEFAULT: u64 = 512 << 20;
+
+/// The smallest memory budget of a server. Its code and connections take up to half of this.
+pub const MEMORY_BYTES_MIN: u64 = 256 << 20;
+
+/// Percentage of the memory budget for memtables and their change sets. Half of it is for those
+/// that are being flushed.
+pub const MEMTABLE_PERCENT: u64 = 30;
+
+/// Percentage of the memory budget for the record cache.
+pub const RECORD_CACHE_PERCENT: u64 = 15;
+
+/// Percentage of the memory budget for SQLite's page caches. Half of it is for readers.
+pub const PAGE_CACHE_PERCENT: u64 = 10;
+
+/// Percentage of the memory budget for recent log entries.
+pub const LOG_CACHE_PERCENT: u64 = 4;
+
+/// Resident memory, as a percentage of the budget, above which all shares shrink.
+pub const MEMORY_HIGH_PERCENT: u64 = 90;
+
+/// Resident memory, as a percentage of the budget, below which the shares grow back.
+pub const MEMORY_LOW_PERCENT: u64 = 75;
+
+/// The percentage of its normal size below which no share shrinks.
+pub const SHARE_PERCENT_MIN: u64 = 10;
+
+/// Largest share for memtables. It bounds the data that a node reapplies after a restart.
+pub const MEMTABLE_BUDGET_BYTES_MAX: u64 = 1 << 30;
+
+/// Smallest limit for a replica's memtable, so that each flush amortizes its fsyncs.
+pub const MEMTABLE_BYTES_MIN: u64 = 128 << 10;
+
+/// Smallest page cache of a connection. It holds the top levels of each B-tree.
+pub const PAGE_CACHE_BYTES_MIN: u64 = 64 << 10;
+
+/// Largest page cache for apply or a flush. It holds the interior pages of a few million keys.
+pub const PAGE_CACHE_BYTES_MAX: u64 = 16 << 20;
+
+/// Largest page cache of a reader's connection. Readers do not share their caches.
+pub const READER_PAGE_CACHE_BYTES_MAX: u64 = 2 << 20;
+
+/// Number of idle read connections that a node keeps, in addition to one for each replica.
+/// Reopening a connection takes about 170 microseconds.
+pub const IDLE_CONNECTIONS_MAX: usize = 96;
 
 // Files.
 
@@ -171,8 +232,9 @@ const _: () = assert!(APPLY_BATCH_ENTRIES_MAX <= APPLY_REQUEST_ENTRIES_MAX);
 /// Memory limit for a shard's unflushed writes, enough for tens of thousands of small entries. At
 /// this size, each page write is amortized over many entries. Including a flush in progress, a
 /// shard uses at most twice this amount plus one batch. Encoded change sets have a separate limit
-/// of the same size. Change sets that a watch has read are also kept in decoded form. See
-/// [`MEMTABLE_BUDGET_BYTES_MIN`] for large states.
+/// of the same size. Change sets that a watch has read are also kept in decoded form. The limit
+/// grows to the size of the state, because a flush of random writes rewrites most pages however few
+/// records it holds. The replica's share of the memory budget takes precedence.
 pub const MEMTABLE_BYTES_MAX: usize = 32 << 20;
 
 /// Limit on the data written between flushes, as a multiple of [`MEMTABLE_BYTES_MAX`], unless the
@@ -187,15 +249,6 @@ pub const UNFLUSHED_CALL_TIME: Duration = Duration::from_secs(1);
 /// The further function time that each unflushed MiB allows. This is several times as long as
 /// flushing it takes, so these flushes cost little throughput.
 pub const UNFLUSHED_CALL_TIME_PER_MIB: Duration = Duration::from_millis(500);
-
-/// Smallest budget for enlarged memtables. A shard's memtable may grow to the size of its state,
-/// because a flush of random writes rewrites most pages however few records it holds. The shards of
-/// a node get equal shares of a budget of half the record cache's size.
-pub const MEMTABLE_BUDGET_BYTES_MIN: u64 = 128 << 20;
-
-/// Largest budget for enlarged memtables. It bounds the data that a node flushes at shutdown or
-/// reapplies after a crash.
-pub const MEMTABLE_BUDGET_BYTES_MAX: u64 = 512 << 20;
 
 /// Number of keys in one sorted run of a memtable. Sorting a run blocks apply or a scan for tens of
 /// milliseconds, and a scan merges all runs: at most 20 in the largest memtable.
@@ -216,21 +269,22 @@ pub const CHANGE_SPILL_BYTES: usize = 3 << 20;
 /// two small allocations.
 pub const RECORD_OVERHEAD_BYTES: usize = 192;
 
-/// Size of an embedded node's record cache, and the smallest default for `aspen node`. It holds
-/// about 120,000 records with 100-byte values.
-pub const RECORD_CACHE_BYTES_DEFAULT: u64 = 32 << 20;
-
-/// Without `--cache-size`, `aspen node` divides its memory limit by this to size the record cache.
-/// The rest is left for memtables, functions and the operating system's page cache.
-pub const RECORD_CACHE_MEMORY_DIVISOR: u64 = 16;
-
 /// Memory overhead of a record in the record cache, in addition to its key and value.
 pub const CACHED_RECORD_OVERHEAD_BYTES: usize = 160;
 
-/// Minimum number of uncached keys in a batch of puts for which a second thread prefetches records.
-/// Waking the thread costs as much as a few reads. A state that fits in [`STATE_PAGE_CACHE_KIB`] is
-/// never prefetched.
-pub const PREFETCH_KEYS_MIN: usize = 16;
+/// Minimum number of uncached keys that readers prefetch for apply, unless the disk is slow. Waking
+/// a thread costs as much as a few reads.
+pub const PREFETCH_KEYS_MIN: usize = 32;
+
+/// The average time to read a record above which a replica issues its reads concurrently. A read
+/// from the operating system's cache takes less than half as long.
+pub const SLOW_READ: Duration = Duration::from_micros(60);
+
+/// Number of keys whose pages a flush loads at once if the disk is slow.
+pub const FLUSH_READ_AHEAD_KEYS: usize = 512;
+
+/// Amount of data that a scrub checks in one read transaction, which delays checkpoints.
+pub const SCRUB_STEP_BYTES: usize = 256 << 10;
 
 /// Amount of data after which prefetching for a batch stops, to bound its memory.
 pub const PREFETCH_BYTES_MAX: usize = 1 << 20;
@@ -250,20 +304,8 @@ pub const DIGESTS_MAX: usize = 65_536;
 
 // The state in SQLite.
 
-/// SQLite page cache size, in KiB, for a shard's write connection and for the apply worker's read
-/// connection.
-pub const STATE_PAGE_CACHE_KIB: i32 = 16 << 10;
-
-/// SQLite page cache size, in KiB, for a pinned view. A small cache is sufficient because a view
-/// scans the file only once.
-pub const PINNED_PAGE_CACHE_KIB: i32 = 256;
-
 /// Prepared statement cache size per connection. Large enough for every statement.
 pub const STATEMENTS_MAX: usize = 64;
-
-/// Maximum number of idle read connections kept per shard. A reader opens a new connection if none
-/// is idle.
-pub const IDLE_CONNECTIONS_MAX: usize = 8;
 
 /// Maximum combined size of a key and value stored inline in one row. Larger values are stored in a
 /// separate rowid table. In a table without rowids, SQLite stores at most 1,002 bytes of a row,
@@ -289,6 +331,17 @@ pub const STATE_WASTE_BYTES_MAX: u64 = 4 << 20;
 /// Minimum free disk space that must remain after a state file is copied. This leaves space for
 /// the log and small flushes. It does not cover a full flush of a large state.
 pub const COPY_FREE_BYTES_MIN: u64 = 64 << 20;
+
+/// On a small disk, [`COPY_FREE_BYTES_MIN`] and [`LOG_SEGMENT_BYTES`] are reduced to the disk's
+/// size divided by this.
+pub const SMALL_DISK_DIVISOR: u64 = 32;
+
+/// Replaces [`STATE_WASTE_BYTES_MAX`] under the space alarm.
+pub const ALARM_WASTE_BYTES_MAX: u64 = 256 << 10;
+
+/// Under the space alarm, a state file or snapshot is rewritten if that reclaims the size of its
+/// data divided by this. Otherwise, half of the data would have to be deleted to free any space.
+pub const ALARM_WASTE_DIVISOR: u64 = 16;
 
 /// Maximum time that a checkpoint waits for readers. This is much longer than the apply worker
 /// holds a read transaction for one batch. If the wait times out, for example during a snapshot,
@@ -329,6 +382,10 @@ pub const OUTCOME_ROW_BYTES: usize = 1 << 20;
 /// Size up to which a shard's state is snapshotted every time Raft requests it. Such a snapshot
 /// takes a few tenths of a second. Snapshots of larger states may be deferred.
 pub const SMALL_STATE_BYTES: u64 = 16 << 20;
+
+/// The distance by which the chunks of a snapshot transfer may be read out of order, and still be
+/// verified by the sender. It exceeds the data in flight.
+pub const SNAPSHOT_REORDER_BYTES: u64 = 64 << 20;
 
 /// Read size for copying or hashing a snapshot file.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;

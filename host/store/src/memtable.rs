@@ -29,9 +29,7 @@ use aspen_core::view::{Alias, Record};
 use bytes::Bytes;
 use indexmap::map::{Entry, IndexMap};
 
-use crate::limits::{
-    MEMTABLE_BUDGET_BYTES_MAX, MEMTABLE_BUDGET_BYTES_MIN, MEMTABLE_RUN_KEYS, RECORD_OVERHEAD_BYTES,
-};
+use crate::limits::{MEMTABLE_RUN_KEYS, RECORD_OVERHEAD_BYTES};
 
 pub use change_batch::ChangeBatch;
 pub use change_tail::{ChangeBatches, ChangeTail};
@@ -156,11 +154,6 @@ impl Clone for Memtable {
             aliases: self.aliases.clone(),
         }
     }
-}
-
-/// Returns the total size, in bytes, of a node's enlarged memtables for a given record cache size.
-pub fn memtable_budget(cache_bytes: u64) -> u64 {
-    (cache_bytes / 2).clamp(MEMTABLE_BUDGET_BYTES_MIN, MEMTABLE_BUDGET_BYTES_MAX)
 }
 
 /// Returns the memory that a write occupies in a memtable.

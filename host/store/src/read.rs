@@ -7,9 +7,12 @@
 mod pinned;
 mod reader;
 mod changes;
+mod fetch;
 mod historical;
+mod scrub;
 
 pub use changes::ChangesRead;
 pub use historical::HistoryRefusal;
 pub use pinned::{Gate, PinnedView};
 pub use reader::StateReader;
+pub use scrub::Scrub;

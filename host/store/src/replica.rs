@@ -5,12 +5,16 @@
 //! one place. Out of scope: the operations on them (`read`, `apply`). Start reading at `shared.rs`.
 
 mod call_recorder;
+mod memory_view;
+mod prefetch;
 mod read_transaction;
 mod request;
 mod shared;
 mod verifications;
 
 pub use call_recorder::{ApplyObserver, CallOrigin, CallRecorder, CallRun};
+pub use memory_view::MemoryView;
+pub use prefetch::prefetch;
 pub use read_transaction::ReadTransaction;
 pub use request::{ApplyRequest, Inspection};
 pub use shared::Shared;

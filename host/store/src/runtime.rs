@@ -22,4 +22,4 @@ pub use scaled::{Runtime, TimeScale};
 #[cfg(madsim)]
 pub use sim_runtime::Delay;
 pub use supervisor::{Supervisor, spawn};
-pub use worker::{Pool, Worker, spawn_worker, worker_timeout};
+pub use worker::{Pool, Worker, on_reader, spawn_worker, using_disk, worker_timeout};

@@ -21,10 +21,11 @@ use crate::limits::{
     THROTTLE_BURST_BYTES, THROTTLE_BYTES_PER_SECOND, THROTTLE_TICK, THROTTLE_WRITE_CREDIT,
     YIELD_INTERVAL,
 };
+use crate::space::SpaceBudget;
 
-/// Limits the rate of one node's background I/O. Clones share the same budget.
+/// Limits the rate and disk space of one node's background I/O. Clones share the same budget.
 #[derive(Clone, Debug)]
-pub struct IoThrottle(Arc<Mutex<Bucket>>);
+pub struct IoThrottle(Arc<Mutex<Bucket>>, SpaceBudget);
 
 /// A guard that suspends throttling until it is dropped.
 #[must_use]
@@ -60,12 +61,18 @@ struct Bucket {
 
 impl IoThrottle {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Bucket::new(Instant::now()))))
+        Self(Arc::new(Mutex::new(Bucket::new(Instant::now()))), SpaceBudget::default())
     }
 
     /// Returns a throttle that never pauses, for offline work.
     pub fn unlimited() -> Self {
-        Self(Arc::new(Mutex::new(Bucket { boosts: 1, ..Bucket::new(Instant::now()) })))
+        let bucket = Bucket { boosts: 1, ..Bucket::new(Instant::now()) };
+        Self(Arc::new(Mutex::new(bucket)), SpaceBudget::default())
+    }
+
+    /// Returns the disk space that the node's snapshots and vacuums share.
+    pub fn space(&self) -> &SpaceBudget {
+        &self.1
     }
 
     /// Blocks until `bytes` are granted. The simulator's only thread cannot block, so a simulated

@@ -195,7 +195,8 @@ impl Injection<'_> {
         let halted = eventually("a replica to run out of space", || {
             while filler.write_all(&[0; 1 << 16]).is_ok() {}
             // Uses up the space that the node's files have preallocated. These writes may fail.
-            let ballast = (0..8).map(|key| client.put(format!("ballast/{key}"), vec![0u8; 30_000]));
+            // Unlike large puts, deletes reach the log despite the space alarm.
+            let ballast = (0..256).map(|key| client.delete(format!("ballast/{key:01000}")));
             runtime.block_on(futures::future::join_all(ballast));
             let reasons = self.status(host)?.shards.into_iter().filter_map(|it| it.failed);
             match reasons.filter(|it| it.contains("No space") || it.contains("is full")).count() {

@@ -204,7 +204,10 @@ impl Attempt {
             CoordinatorReply::Unresponsive(shard) => {
                 vec![format!("try again: {shard} is unreachable")]
             }
-            CoordinatorReply::Stale | CoordinatorReply::Retry | CoordinatorReply::Aborted => {
+            CoordinatorReply::Duplicate
+            | CoordinatorReply::Stale
+            | CoordinatorReply::Retry
+            | CoordinatorReply::Aborted => {
                 vec!["try again".into()]
             }
             CoordinatorReply::Unknown => {

@@ -68,9 +68,9 @@ impl Boot {
         functions.injected().set_upgraded(self.is_newer.load(Ordering::Relaxed));
         let log = self.disk.open_log(identity.store()).map_err(text)?;
         let (states, clock) = (self.states.clone(), self.clock.clone());
-        // Replicas must compute the same digests with a large, small or disabled record cache.
-        let cache_bytes = Some([0, 1 << 20, 32 << 10][usize::from(self.number % 3)]);
-        let config = NodeConfig { identity, states, timing: self.timing, clock, cache_bytes };
+        // Replicas must compute the same digests with a large, small or zero memory budget.
+        let memory_bytes = Some([0, 512 << 20, 200 << 10][usize::from(self.number % 3)]);
+        let config = NodeConfig { identity, states, timing: self.timing, clock, memory_bytes };
         let sockets: Arc<dyn Transport> = transport.clone();
         let node =
             ShardedRaftNode::start(config, log.clone(), sockets, functions).await.map_err(text)?;

@@ -2,6 +2,8 @@
 //!
 //! The disk is unmounted on drop. Requires Linux and root.
 
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -29,6 +31,18 @@ impl SmallDisk {
         let options = format!("remount,size={megabytes}m");
         let status = Command::new("mount").args(["-o", &options]).arg(&self.0).status();
         assert!(status.is_ok_and(|status| status.success()), "the disk cannot be resized");
+    }
+
+    /// Uses up all free space with a filler file.
+    pub fn fill(&self) {
+        let file = File::options().create(true).append(true).open(self.0.join("filler"));
+        let mut file = file.expect("an empty file needs no space");
+        while file.write_all(&[0; 4096]).is_ok() {}
+    }
+
+    /// Frees the space that [`Self::fill`] has used.
+    pub fn remove_filler(&self) {
+        std::fs::remove_file(self.0.join("filler")).expect("the disk was filled");
     }
 
     /// Returns the directory where the disk is mounted.

@@ -5,7 +5,6 @@
 //! then has a different outcome on that replica, as it might with faulty memory or a
 //! nondeterministic build.
 
-use std::hash::Hasher;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -17,6 +16,7 @@ use aspen_net::{IrohConfig, IrohTransport, Purpose, Transport};
 use aspen_node::Timing;
 use aspen_protocol::{Consistency, ErrorReply, ReplicaStatus, Request, Response};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
+use aspen_tests::tamper::{connect, state_file};
 
 const TIMING: fn() -> Timing = || Timing {
     snapshot_interval: 60,
@@ -59,25 +59,8 @@ const KEY: &[u8] = b"odd";
 /// Changes [`KEY`] in one node's state.
 async fn tamper(cluster: &mut Cluster, node: usize) {
     cluster.stop_node(node).await;
-    let is_state = |name: &str| name.starts_with("state-") && name.ends_with(".db");
-    let state = rusqlite::Connection::open(file(cluster, node, is_state).unwrap()).unwrap();
-    let columns = "value, version, create_revision, mod_revision, lease";
-    let sql = format!("SELECT {columns} FROM kv WHERE key = ?1");
-    let row = |row: &rusqlite::Row<'_>| {
-        let numbers: [i64; 4] = [row.get(1)?, row.get(2)?, row.get(3)?, row.get(4)?];
-        Ok((row.get::<_, Vec<u8>>(0)?, numbers))
-    };
-    let (value, mut numbers) = state.query_row(&sql, [KEY], row).unwrap();
-    numbers[0] += 5;
-    // The row needs a valid checksum, or the replica would detect the corruption locally.
-    let mut sum = seahash::SeaHasher::default();
-    for blob in [KEY, &value] {
-        sum.write_u64(blob.len() as u64);
-        sum.write(blob);
-    }
-    numbers.iter().for_each(|number| sum.write_u64(number.cast_unsigned()));
-    let update = "UPDATE kv SET version = ?1, sum = ?2 WHERE key = ?3";
-    let changed = state.execute(update, (numbers[0], sum.finish().cast_signed(), KEY));
+    let state = connect(&state_file(&cluster.directory(node).join("shard-0")));
+    let changed = state.execute("UPDATE kv SET version = version + 5 WHERE key = ?1", [KEY]);
     assert_eq!(changed.unwrap(), 1);
     state.close().unwrap();
     cluster.start_node(node).await;

@@ -10,6 +10,7 @@ mod batches;
 mod changes;
 mod clients;
 mod consumers;
+mod corruption;
 mod divergence;
 mod early_reads;
 mod forwarding;

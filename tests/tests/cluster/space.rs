@@ -21,7 +21,7 @@ const LATE_BYTES: u64 = 48 * MIB;
 async fn look(client: &Client, written: u64) -> DiskUse {
     let (_, disk) = client.admin().disk_usage().await.pop().unwrap();
     let disk = disk.unwrap();
-    let DiskUse { log, log_max, log_file, states, state_files, snapshots } = disk;
+    let DiskUse { log, log_max, log_file, states, state_files, snapshots, .. } = disk;
     let numbers = [written, log, log_max, log_file, states, state_files, snapshots];
     // One line per sample: `--nocapture` prints a table for plotting.
     println!("{}", numbers.map(|bytes| format!("{:>7.1}", bytes as f64 / MIB as f64)).join(" "));

@@ -2,7 +2,6 @@
 //! value, a corrupt replica, an offline replica, a moved replica, and idle shards.
 
 use std::collections::BTreeSet;
-use std::hash::Hasher;
 use std::path::PathBuf;
 use std::sync::Once;
 use std::time::Duration;
@@ -11,6 +10,8 @@ use aspen_client::{Client, NodeId, Options, ShardVerification, VerificationError
 use aspen_core::ids::ShardId;
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
+use aspen_tests::lone_node::until;
+use aspen_tests::tamper::{connect, flip, state_file};
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
@@ -34,35 +35,21 @@ async fn verify(client: &Client) -> ShardVerification {
     client.admin().verify_shard(ShardId::new(0), |_| {}).await.unwrap()
 }
 
-/// Modifies a node's state file.
-fn change(cluster: &Cluster, node: usize, sql: &str, of: impl rusqlite::Params) {
-    let directory = cluster.directory(node).join("shard-0");
-    let mut paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let is_state = |path: &PathBuf| {
-        let name = path.file_name().unwrap().to_str().unwrap();
-        name.starts_with("state-") && name.ends_with(".db")
-    };
-    let state = rusqlite::Connection::open(paths.find(is_state).unwrap()).unwrap();
-    assert_eq!(state.execute(sql, of).unwrap(), 1);
-    state.close().unwrap();
+fn state(cluster: &Cluster, node: usize) -> PathBuf {
+    state_file(&cluster.directory(node).join("shard-0"))
 }
 
-/// Changes the value of [`KEY`] and fixes its checksum, so the change is undetectable locally.
+/// Changes the value of [`KEY`] with a valid checksum, so the change is undetectable locally.
 fn tamper(cluster: &Cluster, node: usize) {
-    let value = b"88";
-    let mut sum = seahash::SeaHasher::default();
-    for blob in [KEY, value] {
-        sum.write_u64(blob.len() as u64);
-        sum.write(blob);
-    }
-    // The 40 keys were written round-robin, so this key has version 3, create revision 8, mod
-    // revision 88 and no lease.
-    for number in [3, 8, 88, 0] {
-        sum.write_u64(number);
-    }
-    let sql = "UPDATE kv SET value = ?1, sum = ?2 WHERE key = ?3 AND version = 3
-        AND create_revision = 8 AND mod_revision = 88 AND lease = 0";
-    change(cluster, node, sql, (&value[..], sum.finish().cast_signed(), KEY));
+    let sql = "UPDATE kv SET value = ?1 WHERE key = ?2";
+    assert_eq!(connect(&state(cluster, node)).execute(sql, (b"88", KEY)).unwrap(), 1);
+}
+
+/// Corrupts the value of [`KEY`], which follows the key in its row. Returns the file.
+fn corrupt(cluster: &Cluster, node: usize) -> PathBuf {
+    let path = state(cluster, node);
+    flip(&path, "k787");
+    path
 }
 
 fn nodes(verified: &ShardVerification) -> BTreeSet<u64> {
@@ -103,25 +90,24 @@ async fn cluster_verify_reports_the_diverged_replica_and_its_remedy_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_verify_reports_corruption_and_a_restart_repairs_it() {
+async fn cluster_verify_reports_corruption_and_the_node_repairs_it() {
     let mut cluster = filled(3).await;
     let client = cluster.client().await;
     cluster.stop_node(2).await;
-    change(&cluster, 2, "UPDATE kv SET value = x'00' WHERE key = ?1", [KEY]);
     cluster.start_node(2).await;
     cluster.equal_digests().await;
+    let path = corrupt(&cluster, 2);
     let found = verify(&client).await;
     assert_eq!(found.differing(), []);
     let is_corrupt = |replica: &aspen_client::ReplicaVerification| match &replica.found {
-        Err(VerificationError::ReplicaFailed { reason }) => reason.contains("checksum"),
+        Err(VerificationError::ReplicaFailed { reason }) => reason.contains("malformed"),
         _ => false,
     };
     let corrupt: Vec<u64> =
         found.replicas.iter().filter(|it| is_corrupt(it)).map(|it| it.node.get()).collect();
     assert_eq!(corrupt, [3], "{found:?}");
     assert!(found.majority().is_some(), "the two others are equal: {found:?}");
-    cluster.stop_node(2).await;
-    cluster.start_node(2).await;
+    until("the state is set aside", async || !path.exists()).await;
     cluster.equal_digests().await;
     let after = verify(&client).await;
     assert!(after.is_equal(), "{after:?}");
@@ -139,7 +125,7 @@ async fn cluster_leader_that_detects_corruption_is_replaced() {
     }
     let client = cluster.client().await;
     client.put("before", "").await.unwrap();
-    change(&cluster, cluster.leader().await, "UPDATE kv SET value = x'00' WHERE key = ?1", [KEY]);
+    corrupt(&cluster, cluster.leader().await);
     assert!(!verify(&client).await.is_equal());
     client.put("after", "").await.unwrap();
     assert_eq!(client.get(KEY).await.unwrap().unwrap().value.as_bytes(), b"87");

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
-use rusqlite::{Connection, OpenFlags};
+use aspen_tests::tamper::connect;
 use tokio::task::JoinSet;
 
 use crate::archive::{self, Files};
@@ -95,7 +95,7 @@ pub async fn make(set: &Path) {
     let said = reading::digests(&store);
     let killed = files_at_rest(path).await;
     store.close().await;
-    assert!(killed.contains_key("shard-0/state.open"), "it was not stopped");
+    assert!(killed.contains_key("shard-0/state-1.db-wal"), "it was not stopped");
     assert!(
         killed["log/journal"].windows(8).any(|bytes| bytes == b"together"),
         "it contains the batch"
@@ -172,7 +172,5 @@ fn count(files: &Files, shard: u16, query: &str) -> i64 {
         name.starts_with(&format!("shard-{shard}/state-")) && name.ends_with(".db")
     };
     let state = files.keys().find(is_state).unwrap();
-    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE;
-    let db = Connection::open_with_flags(dir.path().join(state), flags).unwrap();
-    db.query_row(query, [], |row| row.get(0)).unwrap()
+    connect(&dir.path().join(state)).query_row(query, [], |row| row.get(0)).unwrap()
 }

@@ -9,7 +9,7 @@ use aspen_client::{ScanToken, TokenError, WatchToken};
 use aspen_core::codec::encode;
 use aspen_core::val::{ValError, decode_vals};
 use aspen_protocol::{ErrorReply, batch};
-use rusqlite::Connection;
+use aspen_tests::tamper::connect;
 
 use crate::content::SHARDS;
 use crate::directories::{state_file, unpack};
@@ -55,7 +55,7 @@ async fn state_of_another_format_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         unpack(&newest(), Kind::Stopped, dir.path());
         let path = state_file(dir.path(), shard);
-        let db = Connection::open(&path).unwrap();
+        let db = connect(&path);
         // The format version is stored with its bitwise complement in the upper half of the value.
         let format = 77;
         db.pragma_update(None, "user_version", format | (!format & 0xffff) << 16).unwrap();

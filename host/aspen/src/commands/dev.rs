@@ -35,7 +35,7 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
     let umask = keep_files_private();
     let project = Project::new(&options.reload, &options.dir, umask)?;
     compile_in_subprocess();
-    let mut cluster = start(options, options.replicas).await?;
+    let mut cluster = restart_with_retry(&options.dir, || start(options, options.replicas)).await?;
     let first = cluster.servers().first();
     let shards = first.map_or(0, |server| server.node().router().shards());
     let mut stopped = std::pin::pin!(stop_signal());
@@ -65,7 +65,7 @@ pub async fn run(options: &Dev) -> Result<(), Failure> {
             return ended;
         }
         cluster = tokio_real::select! {
-            started = restart_with_retry(|| start(options, None)) => started?,
+            started = restart_with_retry(&options.dir, || start(options, None)) => started?,
             () = &mut stopped => return Ok(()),
         };
         tracing::warn!("the cluster has resumed serving requests");

@@ -1,5 +1,8 @@
 //! Waits for a failed disk to recover so that the node can restart.
 //!
+//! Each node keeps a ballast file, as in CockroachDB, and deletes it when its disk is full. That
+//! usually frees enough space to restart and serve deletes under the space alarm.
+//!
 //! Guarantees that the node stays up in the meantime and reports the reason in `aspen status`. Out
 //! of scope: node startup (`node.rs`, `dev.rs`).
 
@@ -9,6 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use aspen_store::is_disk_full;
+use rustix::fs::{FallocateFlags, fallocate};
 use tokio_real::task::spawn_blocking;
 use tokio_real::time::sleep;
 
@@ -21,6 +25,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Disk space needed for startup plus a few batches of maximum-size entries.
 const FREE_BYTES: usize = 8 << 20;
 
+/// The name of the ballast file in a data directory.
+const BALLAST: &str = "ballast";
+
+/// The size of the ballast file.
+const BALLAST_BYTES: u64 = 32 << 20;
+
+/// On a small disk, the ballast file is reduced to the disk's size divided by this.
+const BALLAST_DIVISOR: u64 = 16;
+
 /// Waits until one of these nodes has a disk failure, then until the disk accepts writes again.
 pub async fn space_reclaimed(servers: &[Server]) {
     let has_failed = |server: &&Server| server.node().disk_failure().is_some();
@@ -29,12 +42,14 @@ pub async fn space_reclaimed(servers: &[Server]) {
             Some(server) => break server,
             None => sleep(POLL_INTERVAL).await,
         }
+        servers.iter().for_each(keep_ballast);
     };
     let id = server.node().id();
     tracing::error!(
         "node {id} has stopped serving after a disk failure; it will restart when disk space is \
          available"
     );
+    release_ballast(server.directory().path());
     loop {
         let probe = server.directory().path().join("space-probe");
         if spawn_blocking(move || has_capacity(&probe)).await.unwrap_or(false) {
@@ -44,15 +59,47 @@ pub async fn space_reclaimed(servers: &[Server]) {
     }
 }
 
-/// Restarts the nodes, retrying while startup runs out of disk space.
+/// Starts the node or the development cluster in `dir`, retrying while the disk is full.
 pub async fn restart_with_retry<T>(
+    dir: &Path,
     start: impl AsyncFn() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    let mut is_reported = false;
     loop {
-        match start().await {
-            Err(failure) if is_disk_full(&failure.message) => sleep(POLL_INTERVAL).await,
+        let failure = match start().await {
+            Err(failure) if is_disk_full(&failure.message) => failure,
             started => return started,
+        };
+        if !std::mem::replace(&mut is_reported, true) {
+            tracing::error!("{}; waiting for disk space", failure.message);
         }
+        release_ballast(dir);
+        // A development cluster has a subdirectory for each node.
+        dir.read_dir().into_iter().flatten().flatten().for_each(|it| release_ballast(&it.path()));
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Creates the ballast file if it is missing, unless that could raise the space alarm. Deletes it
+/// if the node has too little space left to reclaim any.
+fn keep_ballast(server: &Server) {
+    let path = server.directory().path().join(BALLAST);
+    let space = server.node().space();
+    let bytes = BALLAST_BYTES.min(space.total / BALLAST_DIVISOR);
+    if space.is_alarmed && space.free < FREE_BYTES as u64 {
+        release_ballast(server.directory().path());
+    } else if space.free > space.reserve + 2 * bytes
+        && let Ok(file) = File::create_new(&path)
+        && fallocate(&file, FallocateFlags::empty(), 0, bytes).is_err()
+    {
+        // The node also works without ballast.
+        let _ = remove_file(path);
+    }
+}
+
+fn release_ballast(dir: &Path) {
+    if remove_file(dir.join(BALLAST)).is_ok() {
+        tracing::warn!("deleted the ballast file in {} to free disk space", dir.display());
     }
 }
 

@@ -1,47 +1,75 @@
-//! The size of a server's record cache.
+//! Chooses a server's memory budget, and measures its resident memory.
 //!
-//! Guarantees that the default respects the memory limit of a container or a systemd unit. Out of
+//! Guarantees that the default follows the memory limit of a container or a systemd unit. Out of
 //! scope: embedded nodes, which share their process with an application.
 
-use aspen_store::{RECORD_CACHE_BYTES_DEFAULT, RECORD_CACHE_MEMORY_DIVISOR, memtable_budget};
-use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
+use std::time::Duration;
 
+use aspen_node::ShardedRaftNode;
+use aspen_store::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN};
+use sysinfo::{Process, ProcessRefreshKind, ProcessesToUpdate, System};
+
+use crate::commands::values::bytes;
 use crate::print::size;
 
-/// Returns the cache size in bytes. Warns if the `requested` size could exhaust the memory.
-pub fn cache_size(requested: Option<u64>) -> u64 {
-    let memory = memory_limit();
-    if let Some((requested, memory)) = requested.zip(memory)
-        && requested.saturating_add(unflushed_max(requested)) >= memory
-    {
-        let [requested, writes, memory] = [requested, unflushed_max(requested), memory].map(size);
+/// The time between measurements of the resident memory.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Parses `--memory`.
+pub fn memory_size(text: &str) -> Result<u64, String> {
+    let budget = bytes(text)?;
+    if budget < MEMORY_BYTES_MIN {
+        return Err(format!("a node needs at least {}MiB", MEMORY_BYTES_MIN >> 20));
+    }
+    Ok(budget)
+}
+
+/// Returns the budget in bytes. Warns if it exceeds the memory limit.
+pub fn memory_budget(requested: Option<u64>) -> u64 {
+    let limit = memory_limit();
+    let budget = requested.unwrap_or(default_budget(limit));
+    if let Some(limit) = limit.filter(|limit| budget > *limit) {
+        let remedy = if limit < MEMORY_BYTES_MIN { "" } else { "reduce --memory or " };
+        let [budget, limit] = [budget, limit].map(size);
         tracing::warn!(
-            "--cache-size is {requested} and unflushed writes can use another \
-             {writes}, but the memory limit is {memory}; reduce the cache or raise the limit"
+            "the memory budget is {budget}, but the machine or container is limited to {limit}, \
+             so the node may be killed; {remedy}raise the limit"
         );
     }
-    requested.unwrap_or(default_size(memory))
+    budget
 }
 
-/// Returns the memory that large shards can use for two memtables each and their change sets.
-fn unflushed_max(cache: u64) -> u64 {
-    4 * memtable_budget(cache)
+/// Reports this process's resident memory to `node`. Never returns.
+pub async fn report_resident(node: &ShardedRaftNode) {
+    let mut system = System::new().ok();
+    loop {
+        if let Some(process) = system.as_mut().and_then(this_process) {
+            node.observe_memory(process.memory());
+        }
+        tokio_real::time::sleep(SAMPLE_INTERVAL).await;
+    }
 }
 
-fn default_size(memory: Option<u64>) -> u64 {
-    (memory.unwrap_or(0) / RECORD_CACHE_MEMORY_DIVISOR).max(RECORD_CACHE_BYTES_DEFAULT)
+/// Leaves half of the memory to the operating system's page cache and to compiler processes.
+fn default_budget(limit: Option<u64>) -> u64 {
+    limit.map_or(MEMORY_BYTES_DEFAULT, |limit| (limit / 2).max(MEMORY_BYTES_MIN))
 }
 
 /// Returns the machine's memory in bytes, or the limit of this process's cgroup if that is lower.
 fn memory_limit() -> Option<u64> {
     let mut system = System::new().ok()?;
-    let pid = sysinfo::get_current_pid().ok()?;
     system.refresh_memory();
-    let details = ProcessRefreshKind::nothing().without_tasks();
-    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, details);
     // `System::cgroup_limits` reads only the root cgroup, so it misses the limit of a systemd unit.
-    let cgroup = system.process(pid)?.cgroup_limits().or_else(|| system.cgroup_limits());
+    let cgroup = this_process(&mut system)?.cgroup_limits().or_else(|| system.cgroup_limits());
     Some(cgroup.map_or(system.total_memory(), |limits| limits.total_memory))
+}
+
+/// Refreshes only this process's memory usage, without listing threads or other processes.
+fn this_process(system: &mut System) -> Option<&Process> {
+    let pid = sysinfo::get_current_pid().ok()?;
+    let details = ProcessRefreshKind::nothing().without_tasks().with_memory();
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, details);
+    system.process(pid)
 }
 
 #[cfg(test)]
@@ -49,19 +77,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_scales_with_memory_and_has_a_minimum() {
-        let sizes = [None, Some(200 << 20), Some(2 << 30)].map(default_size);
-        assert_eq!(sizes, [32 << 20, 32 << 20, 128 << 20]);
-        assert_eq!(cache_size(Some(0)), 0);
+    fn default_is_half_of_the_limit_and_has_a_minimum() {
+        let budgets = [None, Some(300 << 20), Some(2 << 30)].map(default_budget);
+        assert_eq!(budgets, [MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, 1 << 30]);
     }
 
     #[test]
-    fn unflushed_writes_have_the_documented_bounds() {
-        assert_eq!([0, 512 << 20, 4 << 30].map(unflushed_max), [512 << 20, 1 << 30, 2 << 30]);
+    fn budget_below_the_minimum_is_rejected() {
+        assert_eq!(memory_size("256MiB"), Ok(MEMORY_BYTES_MIN));
+        assert_eq!(memory_size("255MiB").unwrap_err(), "a node needs at least 256MiB");
     }
 
     #[test]
-    fn memory_limit_is_detected_in_bytes() {
+    fn limit_and_resident_memory_are_detected_in_bytes() {
         assert!((256 << 20..1 << 50).contains(&memory_limit().unwrap()));
+        let resident = this_process(&mut System::new().unwrap()).unwrap().memory();
+        assert!((1 << 20..1 << 34).contains(&resident));
     }
 }

@@ -60,7 +60,7 @@ pub async fn maintain_file(node: &ShardedRaftNode, path: Option<&Path>) {
     let Some(path) = path else { return std::future::pending().await };
     let _removed = RemoveOnDrop(path);
     loop {
-        let text = text_of(vec![node.metrics()], Format::Text);
+        let text = text_of(vec![node.metrics().await], Format::Text);
         let written =
             text.map_err(std::io::Error::other).and_then(|text| replace_file(path, &text));
         if let Err(error) = written {

@@ -11,12 +11,12 @@ use clap::Args;
 
 use crate::commands::connect::{limits, read_ticket};
 use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
-use crate::commands::memory::cache_size;
+use crate::commands::memory::{memory_budget, memory_size, report_resident};
 use crate::commands::metrics::{check_metrics_file, maintain_file};
 use crate::commands::replace::{ensure_member, replace_node};
 use crate::commands::serving::{compile_in_subprocess, keep_files_private, ready, stop_signal};
 use crate::commands::timing::round_trip;
-use crate::commands::values::{bytes, duration, name, node_number};
+use crate::commands::values::{duration, name, node_number};
 use crate::failure::Failure;
 use aspen_server::listen_config::{ListenConfig, RelayChoice, advertised};
 use aspen_server::server::Server;
@@ -66,11 +66,10 @@ pub struct Node {
     /// excluded
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub slow: Option<Duration>,
-    /// Memory for caching recently written records, shared by all shards; 0 disables the cache.
-    /// Large shards can also use twice this size for unflushed writes, from 512MiB to 2GiB
-    /// [default: 1/16 of the memory of the machine or container, and at least 32MiB]
-    #[arg(long, value_name = "SIZE", value_parser = bytes)]
-    pub cache_size: Option<u64>,
+    /// Memory budget for the whole node, at least 256MiB. Caches and memtables shrink to stay
+    /// within it [default: half of the memory of the machine or container]
+    #[arg(long, value_name = "SIZE", value_parser = memory_size)]
+    pub memory: Option<u64>,
     /// Derive heartbeat and election timeouts from this round-trip time between nodes, such as
     /// 200ms [default: measured continuously]
     #[arg(long, value_name = "TIME", value_parser = round_trip)]
@@ -100,13 +99,13 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     if let Some(file) = &options.metrics_file {
         check_metrics_file(file)?;
     }
-    let cache_bytes = Some(cache_size(options.cache_size));
+    let memory_bytes = Some(memory_budget(options.memory));
     let listen_config = ListenConfig {
         listen: *listen,
         advertise: *advertise,
         relay: relay(options)?,
         congestion: options.congestion_control,
-        cache_bytes,
+        memory_bytes,
     };
     let ticket = join.as_deref().map(read_ticket).transpose()?;
     let ticket = ticket.map(|ticket| match listen_config.relay {
@@ -118,16 +117,22 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     {
         ensure_member(ticket, node, limits(timeout)).await?;
     }
-    let started = match (init, &ticket) {
-        (true, _) => {
-            let shards = shards.unwrap_or(SHARDS_DEFAULT);
-            let factor = replicas.unwrap_or(REPLICATION_FACTOR_DEFAULT);
-            join::init(data, listen_config, shards, factor).await
-        }
-        (false, Some(ticket)) => join::join(data, listen_config, ticket, limits(timeout)).await,
-        (false, None) => join::restart(data, listen_config, *shards).await,
+    let start = async || {
+        let config = listen_config.clone();
+        let started = match (init, &ticket) {
+            (true, _) => {
+                let shards = shards.unwrap_or(SHARDS_DEFAULT);
+                let factor = replicas.unwrap_or(REPLICATION_FACTOR_DEFAULT);
+                join::init(data, config, shards, factor).await
+            }
+            (false, Some(ticket)) => join::join(data, config, ticket, limits(timeout)).await,
+            (false, None) => join::restart(data, config, *shards).await,
+        };
+        started.map_err(Failure::from)
     };
-    serve_until_stopped(started?, options, ticket.as_ref(), cache_bytes).await
+    let is_new = !data.join("node.json").exists();
+    let started = if is_new { start().await } else { restart_with_retry(data, start).await };
+    serve_until_stopped(started?, options, ticket.as_ref(), memory_bytes).await
 }
 
 /// Reads `--relay` and `--relay-ca`.
@@ -147,7 +152,7 @@ async fn serve_until_stopped(
     mut server: Server,
     options: &Node,
     ticket: Option<&Ticket>,
-    cache_bytes: Option<u64>,
+    memory_bytes: Option<u64>,
 ) -> Result<(), Failure> {
     let Node { data, metrics_file, slow, replace, .. } = options;
     let hints = ticket.map(Ticket::nodes).unwrap_or_default();
@@ -177,6 +182,7 @@ async fn serve_until_stopped(
             () = &mut stopped => Some(Ok(())),
             () = space_reclaimed(std::slice::from_ref(&server)) => None,
             () = maintain_file(server.node(), metrics_file.as_deref()) => None,
+            () = report_resident(server.node()) => None,
             () = take_place => None,
         };
         server.stop().await;
@@ -185,12 +191,12 @@ async fn serve_until_stopped(
         }
         let same = ListenConfig {
             congestion: options.congestion_control,
-            cache_bytes,
+            memory_bytes,
             ..Default::default()
         };
         let restart = async || Ok(join::restart(data, same.clone(), None).await?);
         server = tokio_real::select! {
-            started = restart_with_retry(restart) => started?,
+            started = restart_with_retry(data, restart) => started?,
             () = &mut stopped => return Ok(()),
         };
         tracing::warn!("node {id} has resumed serving requests");

@@ -35,7 +35,7 @@ fn tables_and_transactions_survive_a_killed_leader() {
 
     cluster.restart(leader).unwrap();
     cluster.wait_for_equal_replicas().unwrap();
-    assert!(cluster.log(leader).contains("was not shut down cleanly"));
+    assert!(!cluster.log(leader).contains("corrupt"), "a crash needs no check or repair");
     cluster.run(&["table", "check", "account"]).unwrap();
     cluster.run(&["cluster", "verify"]).unwrap();
 }

@@ -120,6 +120,7 @@ impl ErrorKind {
             | TooManyTimers
             | TooManyPrepared
             | OverQuota { .. }
+            | DiskFull
             | TooManyQuotas
             | TooManyJobs
             | TooManyIdempotencyKeys

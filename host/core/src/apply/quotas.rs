@@ -5,6 +5,8 @@
 //! prepared cross-shard transaction can no longer be rejected, so the usage that it will add is
 //! reserved. Reservations are not stored: the transaction's keys are locked, so the reserved amount
 //! can be recomputed at any time.
+//!
+//! The space alarm acts like a quota on the whole shard that allows no growth.
 
 use std::collections::BTreeMap;
 
@@ -59,12 +61,15 @@ pub fn count<S: State>(state: &mut S) -> Result<(), HostError> {
     Ok(())
 }
 
-/// Returns a refusal if the combined writes exceed a quota.
+/// Returns a refusal if the combined writes exceed a quota, or add data under the space alarm.
 pub fn check<'a, S: State>(
     state: &S,
     context: &Context,
-    writes: impl Iterator<Item = &'a WriteOp>,
+    writes: impl Iterator<Item = &'a WriteOp> + Clone,
 ) -> Result<Option<Refusal>, HostError> {
+    if lacks_space(state, writes.clone())? {
+        return Ok(Some(Refusal::DiskFull));
+    }
     if state.resident().quotas.is_empty() {
         return Ok(None);
     }
@@ -89,6 +94,11 @@ impl<'s, 'a, S: State> GroupGrowth<'s, 'a, S> {
         context: &Context,
         part: &'a Transact,
     ) -> Result<Option<PartVote>, HostError> {
+        for branch in [Branch::Then, Branch::Otherwise] {
+            if lacks_space(self.state, writes_of(branch.of(part)))? {
+                return Ok(Some(PartVote::Refused(Refusal::DiskFull)));
+            }
+        }
         if self.state.resident().quotas.is_empty() {
             return Ok(None);
         }
@@ -129,6 +139,27 @@ pub fn writes_of(operations: &[Operation]) -> impl Iterator<Item = &WriteOp> + C
         Operation::Write(write) => Some(write),
         _ => None,
     })
+}
+
+/// Returns true if the space alarm is raised and the writes add more bytes than they remove.
+/// Internal records are exempt, because they have limits of their own.
+fn lacks_space<'a, S: State>(
+    state: &S,
+    writes: impl Iterator<Item = &'a WriteOp>,
+) -> Result<bool, HostError> {
+    if !state.header().space_alarm {
+        return Ok(false);
+    }
+    let mut added = 0;
+    let mut removed = 0;
+    for (key, value) in last_values(writes) {
+        if !is_internal(key.as_bytes()) {
+            let before = state.get(key)?.map(|record| record.value);
+            removed += Amount::of(key.as_bytes(), before.as_ref()).bytes;
+            added += Amount::of(key.as_bytes(), value).bytes;
+        }
+    }
+    Ok(added > removed)
 }
 
 fn check_growth<S: State>(

@@ -71,6 +71,8 @@ pub enum CoordinatorReply {
     Stale,
     /// The member failed only because of its group.
     Retry,
+    /// The group already has another attempt of the same request.
+    Duplicate,
     /// The decision was refused, possibly because another member was a duplicate.
     Aborted,
     /// This shard did not respond.

@@ -71,8 +71,7 @@ impl Group {
     pub fn push(&mut self, mut member: Member) -> Option<u16> {
         let bytes = self.bytes + member.bytes();
         let is_full = bytes > GROUP_BYTES_MAX || self.members.len() == GROUP_MEMBERS_MAX;
-        let is_repeat = self.members.iter().any(|it| it.requester.is_same(&member.requester));
-        if !self.members.is_empty() && (is_full || is_repeat) {
+        if !self.members.is_empty() && (is_full || self.has_request(&member.requester)) {
             return None;
         }
         let transacts = || member.split.parts.values().map(|part| &part.transact);
@@ -100,6 +99,11 @@ impl Group {
         self.bytes = bytes;
         self.members.push(member);
         Some(position)
+    }
+
+    /// True if a member is an attempt of this request.
+    pub fn has_request(&self, requester: &Requester) -> bool {
+        self.members.iter().any(|it| it.requester.is_same(requester))
     }
 
     /// True if a member writes `key`.

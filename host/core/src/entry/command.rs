@@ -104,7 +104,8 @@ pub enum Command {
     /// Applies a decision on this shard. Proposed by nodes.
     Finish(Finish),
     /// Records the final outcome of a cross-shard request that had no effect, so that no other
-    /// attempt can commit. Proposed by nodes on the coordinator's shard.
+    /// attempt can commit. Proposed by nodes on the coordinator's shard. Also replaces a large
+    /// write that the leader refuses under the space alarm.
     Conclude(Box<Outcome>),
     /// Discards decisions that every shard has applied. Proposed by nodes.
     Forget(Vec<TxnId>),
@@ -165,6 +166,9 @@ pub enum Command {
     LimitFuel { name: Name, limit: Option<Fuel> },
     /// Queues for the locks of a cross-shard transaction. Proposed by nodes.
     Reserve(Reserve),
+    /// Raises or clears the space alarm, under which writes that add data are refused. Proposed by
+    /// the leader, according to the free disk space of the shard's voters.
+    SpaceAlarm(bool),
 }
 
 impl Entry {
@@ -193,7 +197,7 @@ impl Command {
             Command::Release { .. } | Command::Bind { .. } | Command::Recall => true,
             Command::StartJob(_) | Command::CancelJob { .. } | Command::AdvanceJob(_) => true,
             Command::LimitFuel { .. } => true,
-            Command::FireTimer(_) | Command::Reserve(_) => false,
+            Command::FireTimer(_) | Command::Reserve(_) | Command::SpaceAlarm(_) => false,
         }
     }
 
@@ -212,7 +216,7 @@ impl Command {
     pub fn ignores_layout(&self) -> bool {
         use Command::{Decide, Finish, Forget, Noop, OpenSession, Resume, Tick, Verify};
         matches!(self, OpenSession | Tick | Noop | Verify | Resume { .. })
-            || matches!(self, Decide(_) | Finish(_) | Forget(_))
+            || matches!(self, Decide(_) | Finish(_) | Forget(_) | Command::SpaceAlarm(_))
     }
 
     /// True if the command assigns a component to an alias.
@@ -263,7 +267,8 @@ impl fmt::Display for Command {
             Command::Bind { .. } => "bind an idempotency key",
             Command::Recall => "look up an idempotency key",
             Command::Noop => "a no-op",
-            Command::Conclude(_) => "conclude a cross-shard transaction that had no effect",
+            Command::SpaceAlarm(_) => "raise or clear the space alarm",
+            Command::Conclude(_) => "conclude a request that had no effect",
             Command::Forget(_) => "discard finished cross-shard transactions",
             Command::Point { .. } => "set an alias",
             Command::RemoveName { .. } => "remove an alias",

@@ -47,6 +47,8 @@ pub struct Header {
     pub timers_paused: bool,
     /// The shard layout, which determines the keys that this shard owns.
     pub router: ShardRouter,
+    /// True while writes that add data are refused; see [`crate::entry::Command::SpaceAlarm`].
+    pub space_alarm: bool,
 }
 
 /// A shard's state, as modified by `apply`. A batch's changes become visible and durable atomically

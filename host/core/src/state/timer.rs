@@ -258,11 +258,12 @@ impl TimerState {
 impl LastRun {
     /// Returns true if the run may succeed once there is capacity or a deployment has finished.
     fn is_transient(&self) -> bool {
-        use Refusal::{OverQuota, OverShare, TooManyLeases, TooManyTimers};
+        use Refusal::{DiskFull, OverQuota, OverShare, TooManyLeases, TooManyTimers};
         matches!(
             self.ended,
             Ok(CallEndKind::Faulted(GuestFault::SchemaChanging | GuestFault::Table))
                 | Err(OverQuota { .. } | OverShare { .. } | TooManyLeases | TooManyTimers)
+                | Err(DiskFull)
         )
     }
 

@@ -81,16 +81,17 @@ pub async fn page(
 ) -> Result<Vec<(u64, AuditEvent)>, ErrorReply> {
     let start = event_key(kind, after.saturating_add(1)).into();
     let range = KeyRange { start, end: Some(event_key(kind, u64::MAX).into()) };
-    let read = system::caught_up(node).await?.reader.read(|view, _| {
+    let replica = system::caught_up(node).await?;
+    let read = replica.reader.fetch(move |view, _| {
         let mut events = vec![];
         view.scan(&range, false, &mut |_, record| {
             events.push(decode(record.value.as_bytes()));
             events.len() < AUDIT_PAGE_EVENTS
         })?;
-        let events: Result<_, _> = events.into_iter().collect();
+        let events: Result<Vec<(u64, AuditEvent)>, _> = events.into_iter().collect();
         events.map_err(|error| HostError::new("reading the audit log", error))
     });
-    read.map_err(failed)
+    read.await.map_err(failed)
 }
 
 fn event(access: &AccessControl, from: Origin, what: &str) -> AuditEvent {

@@ -69,8 +69,8 @@ pub async fn set(
 }
 
 /// Loads the budgets from the system group's state.
-pub fn reload(access: &AccessControl) {
-    if let Ok(Some(stored)) = system::stored(&access.node, BUDGETS_KEY) {
+pub async fn reload(access: &AccessControl) {
+    if let Ok(Some(stored)) = system::stored(&access.node, BUDGETS_KEY).await {
         access.budgets.set(stored.epoch, stored.value);
     }
 }

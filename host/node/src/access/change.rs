@@ -74,7 +74,7 @@ pub async fn change(
         Ok(is_changed)
     };
     let epoch = system::update(node, ACCESS_KEY, make).await?.epoch;
-    reload_list(access);
+    reload_list(access).await;
     let limit = if is_wider.into_inner() {
         // It is harmless if some nodes learn of new permissions late.
         PEER_QUERY_WAIT
@@ -133,7 +133,7 @@ async fn wait_for_nodes(access: &AccessControl, epoch: u64, limit: Duration) -> 
         }
         sleep(LEADER_RETRY).await;
     }
-    reload_map(node);
+    reload_map(node).await;
     let net = node.opener().net(ShardId::SYSTEM);
     let wait = |(id, address): (NodeId, String)| {
         let peer = net.peer(&address);

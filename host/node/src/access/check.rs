@@ -81,7 +81,7 @@ async fn renew(access: &AccessControl) -> Result<(), ErrorReply> {
         *failed = Some(Instant::now());
         return Err(unknown());
     };
-    if !reload_list(access) {
+    if !reload_list(access).await {
         let reason =
             "cannot read the access list from disk; check the node's log and restart the node";
         return Err(ErrorReply::Unavailable { reason: reason.into() });

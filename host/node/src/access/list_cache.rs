@@ -19,18 +19,20 @@ use crate::replication::{LocalNode, system};
 
 /// Initializes the local copy from the access list on disk, or from the marker file if there was no
 /// list.
-pub fn load_at_startup(access: &AccessControl) {
-    if reload_list(access) && access.grants.epoch() == 0 && has_marker(&access.node) {
+pub async fn load_at_startup(access: &AccessControl) {
+    if reload_list(access).await && access.grants.epoch() == 0 && has_marker(&access.node) {
         access.grants.mark_current(Instant::now());
     }
 }
 
 /// Keeps the local copy of the access list in sync with the system group's state.
 pub async fn follow(node: Weak<LocalNode>, access: Weak<AccessControl>) {
-    let reload = |_: &LocalNode| {
-        if let Some(access) = access.upgrade() {
-            reload_list(&access);
-            budgets::reload(&access);
+    let reload = move |_| {
+        let access = access.upgrade();
+        async move {
+            let Some(access) = access else { return };
+            reload_list(&access).await;
+            budgets::reload(&access).await;
         }
     };
     system::follow(node, reload).await;
@@ -38,8 +40,8 @@ pub async fn follow(node: Weak<LocalNode>, access: Weak<AccessControl>) {
 
 /// Loads the stored list if it is newer than the copy. Returns false if the list is unreadable,
 /// which callers must not treat as the absence of a list.
-pub fn reload_list(access: &AccessControl) -> bool {
-    let found = stored(&access.node, ACCESS_KEY);
+pub async fn reload_list(access: &AccessControl) -> bool {
+    let found = stored(&access.node, ACCESS_KEY).await;
     if let Ok(Some(SystemValue { epoch, value })) = &found {
         access.grants.set(*epoch, value);
     }
@@ -51,7 +53,7 @@ pub fn reload_list(access: &AccessControl) -> bool {
 pub async fn is_settled(access: &AccessControl, epoch: u64) -> bool {
     let until = Instant::now() + ACCESS_SETTLE_WAIT;
     loop {
-        reload_list(access);
+        reload_list(access).await;
         let is_settled = access.grants.are_settled(epoch);
         if is_settled && epoch > 0 {
             // A task that is refreshing the copy may be about to write the marker file.

@@ -56,7 +56,7 @@ pub async fn reserve(
     }
     yield_to_waiters(node, replica, priority, owner).await;
     let fetch = Fetch::Keys(Vec::from_iter(locks.reads));
-    Ok((replica.reader.read_cached(|view, header| fetch.read(view, header))?, has_waited))
+    Ok((replica.fetch(&fetch, Fetch::read).await?, has_waited))
 }
 
 /// Lets the older single-shard requests that locks have blocked go first.

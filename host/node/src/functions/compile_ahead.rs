@@ -90,10 +90,8 @@ pub async fn check_staged(
     replica.ready(Consistency::Linearizable).await?;
     let staged = staged(replica, caller, component).await.map_err(failed)?;
     let Some(bytes) = staged else {
-        return replica
-            .reader
-            .read(|view, _| view.components().has_component(&component))
-            .map_err(failed);
+        let has = replica.reader.fetch(move |view, _| view.components().has_component(&component));
+        return has.await.map_err(failed);
     };
     if ComponentHash::of(&bytes) != component {
         return Ok(false);
@@ -153,7 +151,9 @@ async fn staged(
         Ok(resident.uploads.get(&(caller, component)).filter(|staged| staged.is_whole()).cloned())
     };
     match replica.reader.inspect(find).await? {
-        Some(staged) => replica.reader.read(|view, _| staged.assemble(view)),
+        Some(staged) => {
+            replica.reader.offload(move |it| it.read(|view, _| staged.assemble(view))).await
+        }
         None => Ok(None),
     }
 }

@@ -29,7 +29,8 @@ async fn catalog_replica(node: &LocalNode) -> Result<Arc<Replica>, ErrorReply> {
 
 /// Returns each alias and the component it points to.
 pub async fn aliases(node: &LocalNode) -> Result<Vec<ComponentInfo>, ErrorReply> {
-    let read = catalog_replica(node).await?.reader.read(|view, _| {
+    let replica = catalog_replica(node).await?;
+    let read = replica.reader.fetch(|view, _| {
         let info = |(name, alias): (Name, Arc<Alias>)| {
             let AliasTarget { component, time, .. } = *alias.current();
             let bytes =
@@ -42,15 +43,15 @@ pub async fn aliases(node: &LocalNode) -> Result<Vec<ComponentInfo>, ErrorReply>
             view.components().aliases()?.into_iter().map(info).collect::<Result<_, HostError>>()?;
         Ok(all)
     });
-    read.map_err(failed)
+    read.await.map_err(failed)
 }
 
 /// Returns an alias's current and previous components.
 pub async fn history(node: &LocalNode, name: Name) -> Result<Alias, ErrorReply> {
     let replica = catalog_replica(node).await?;
-    let alias = replica.reader.read(|view, _| view.components().alias(&name)).map_err(failed)?;
-    let not_found = || ErrorReply::NotFound { what: format!("component {name}") };
-    Ok((*alias.ok_or_else(not_found)?).clone())
+    let what = format!("component {name}");
+    let alias = replica.reader.fetch(move |view, _| view.components().alias(&name)).await;
+    Ok((*alias.map_err(failed)?.ok_or(ErrorReply::NotFound { what })?).clone())
 }
 
 /// Returns a part of a component, up to [`UPLOAD_PART_BYTES_MAX`].
@@ -58,8 +59,8 @@ pub async fn component_part(
     node: &LocalNode,
     Component { component, offset }: Component,
 ) -> Result<ComponentPart, ErrorReply> {
-    let read =
-        catalog_replica(node).await?.reader.read(|view, _| view.components().component(&component));
+    let replica = catalog_replica(node).await?;
+    let read = replica.reader.fetch(move |view, _| view.components().component(&component)).await;
     let Some(bytes) = read.map_err(failed)? else {
         return Err(ErrorReply::NotFound { what: format!("component {component}") });
     };
@@ -74,8 +75,10 @@ pub async fn describe(
     node: &LocalNode,
     Describe { component }: Describe,
 ) -> Result<Manifest, ErrorReply> {
-    let found = catalog_replica(node).await?.reader.read(|view, _| {
-        let hash: Option<ComponentHash> = match &component {
+    let replica = catalog_replica(node).await?;
+    let wanted = component.clone();
+    let found = replica.reader.fetch(move |view, _| {
+        let hash: Option<ComponentHash> = match &wanted {
             ComponentRef::Hash(hash) => Some(*hash),
             ComponentRef::Name(name) => {
                 view.components().alias(name)?.map(|alias| alias.current().component)
@@ -83,7 +86,7 @@ pub async fn describe(
         };
         hash.map_or(Ok(None), |hash| view.components().component(&hash))
     });
-    let Some(bytes) = found.map_err(failed)? else {
+    let Some(bytes) = found.await.map_err(failed)? else {
         return Err(ErrorReply::NotFound { what: format!("component {component}") });
     };
     let functions = node.functions().clone();

@@ -12,6 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_core::apply::Resolved;
 use aspen_core::codec::{decode, encode};
 use aspen_core::cross_shard::{
     CoordinatorReply, CrossShardCall, Group, GroupView, Member, ReadCache, Run, Split,
@@ -21,7 +22,7 @@ use aspen_core::function::{Call, CallEnd, CallResult};
 use aspen_core::ids::{LayoutId, Owner, RequestId, ShardId, TxnId};
 use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{Timer, TimerRun};
+use aspen_core::state::{Header, Timer, TimerRun};
 use aspen_core::transaction::Read;
 use aspen_core::two_phase::Requester;
 use aspen_protocol::{Consistency, ErrorReply, request};
@@ -100,10 +101,12 @@ pub async fn call_cross_shard(
     let is_local = node.router().all().all(|shard| node.replica(shard).is_some());
     let mut responses = vec![Err(ErrorReply::Deferred); calls.len()];
     let mut lanes = vec![vec![]];
-    for (at, (request, call)) in calls.into_iter().enumerate() {
+    let (requests, calls): (Vec<_>, Vec<_>) = calls.into_iter().unzip();
+    let (found, header) = batch.resolve_all(&calls).await?;
+    for (at, ((request, call), found)) in requests.into_iter().zip(calls).zip(found).enumerate() {
         let cost = runner.scheduler.estimate(batch.owner, &call).cost;
         let seed = runner.seeds.of_call(shard, request, &call);
-        match batch.resolve(call, sender.requester(request), seed).await? {
+        match batch.check(call, sender.requester(request), seed, found, header) {
             Ok(call) if is_local && cost <= BATCHED_CALL_MAX => lanes[0].push((at, call)),
             Ok(call) if may_wait || cost < LOG_WORK => lanes.push(vec![(at, call)]),
             Err(refusal) if may_wait => {
@@ -169,7 +172,10 @@ impl<'a> Requests<'a> {
 
     /// Returns the router that the client used.
     fn router(&self) -> Result<ShardRouter, Refusal> {
-        let router = self.replica.reader.router();
+        self.check_layout(self.replica.reader.router())
+    }
+
+    fn check_layout(&self, router: ShardRouter) -> Result<ShardRouter, Refusal> {
         let current = router.layout();
         if current == self.layout { Ok(router) } else { Err(Refusal::WrongLayout { current }) }
     }
@@ -182,19 +188,39 @@ impl<'a> Requests<'a> {
         requester: Requester,
         seed: u64,
     ) -> Result<Result<CrossShardCall, Refusal>, ErrorReply> {
-        match call.check().and_then(|()| self.router()).map(|it| it.shard(call.key.as_bytes())) {
-            Ok(shard) if shard == self.replica.id || requester.claim.is_some() => {}
-            Ok(shard) => return Ok(Err(Refusal::WrongShard { shard })),
-            Err(refusal) => return Ok(Err(refusal)),
+        let (mut found, header) = self.resolve_all(std::slice::from_ref(&call)).await?;
+        Ok(self.check(call, requester, seed, found.pop().flatten(), header))
+    }
+
+    async fn resolve_all(
+        &self,
+        calls: &[Call],
+    ) -> Result<(Vec<Option<Resolved>>, Header), ErrorReply> {
+        let (found, header) = resolve_local(self.replica, calls).await?;
+        if !self.may_wait || found.iter().all(Option::is_some) {
+            return Ok((found, header));
         }
-        let mut found = resolve_local(self.replica, &call)?;
-        if found.is_none() && self.may_wait {
-            // A new leader may not have applied the upload yet.
-            self.replica.ready(Consistency::Linearizable).await?;
-            found = resolve_local(self.replica, &call)?;
+        // A new leader may not have applied the upload yet.
+        self.replica.ready(Consistency::Linearizable).await?;
+        resolve_local(self.replica, calls).await
+    }
+
+    /// Checks a call against the state in which its alias was resolved.
+    fn check(
+        &self,
+        call: Call,
+        requester: Requester,
+        seed: u64,
+        resolved: Option<Resolved>,
+        header: Header,
+    ) -> Result<CrossShardCall, Refusal> {
+        call.check()?;
+        let shard = self.check_layout(header.router)?.shard(call.key.as_bytes());
+        if shard != self.replica.id && requester.claim.is_none() {
+            return Err(Refusal::WrongShard { shard });
         }
-        let Some((resolved, header)) = found else { return Ok(Err(Refusal::ComponentUnknown)) };
-        Ok(Ok(CrossShardCall { call, requester, seed, timer: None, resolved, header }))
+        let resolved = resolved.ok_or(Refusal::ComponentUnknown)?;
+        Ok(CrossShardCall { call, requester, seed, timer: None, resolved, header })
     }
 
     /// Runs calls for the first time, each on the committed state and without locks.
@@ -293,6 +319,12 @@ impl<'a> Requests<'a> {
                     pending.contention.count_key(&key, 1);
                     self.outlast(self.replica.reader.router().shard(key.as_bytes()), by).await?;
                 }
+                // Each duplicate costs a group its decision. Under overload, a client's retries
+                // would arrive faster than they drain.
+                CoordinatorReply::Duplicate if self.arrived.elapsed() >= CROSS_SHARD_WAIT => {
+                    return Err(ErrorReply::OutcomeUnknown);
+                }
+                CoordinatorReply::Duplicate => {}
                 CoordinatorReply::Stale | CoordinatorReply::Retry | CoordinatorReply::Aborted => {}
             }
             if pending.conflicts > CONFLICTS_MIN {

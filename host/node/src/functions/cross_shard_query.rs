@@ -78,7 +78,8 @@ async fn run(
     let FunctionRunner { node, access, scheduler, call_threads, .. } = runner;
     let arrived = Instant::now();
     replica.ready(Consistency::Linearizable).await?;
-    let Some((resolved, header)) = resolve_local(replica, call)? else {
+    let (mut found, header) = resolve_local(replica, std::slice::from_ref(call)).await?;
+    let Some(resolved) = found.pop().flatten() else {
         return Ok((refused(Refusal::ComponentUnknown), Dependencies::unknown()));
     };
     let owner = access.grants.owner(PeerId::from_bytes(*caller.as_bytes()));

@@ -127,8 +127,17 @@ async fn commit(
     let priority = members[0].priority.filter(|_| members[0].conflicts > 2).unwrap_or(txn.started);
     let reserved = BTreeMap::new();
     let mut attempt = Attempt { runner, replica, txn, owner, priority, reserved, waited: None };
-    let Ok((members, sequencer)) = attempt.sequence(members, reserves).await else { return vec![] };
+    let Ok((members, mut sequencer)) = attempt.sequence(members, reserves).await else {
+        return vec![];
+    };
     *waited = attempt.waited.unwrap_or_default();
+    for (pending, verdict) in members.iter().zip(&mut sequencer.excluded) {
+        if let Some(Ok(reply @ CoordinatorReply::Retry)) = verdict
+            && sequencer.group.has_request(&pending.member.requester)
+        {
+            *reply = CoordinatorReply::Duplicate;
+        }
+    }
     let mut coordinator = Coordinator::new(txn, owner, sequencer.group);
     if reserves {
         coordinator.reserved(priority, attempt.reserved.into_keys());

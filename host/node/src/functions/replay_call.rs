@@ -15,8 +15,6 @@ use aspen_core::view::{At, HostError};
 use aspen_net::PeerId;
 use aspen_protocol::request::ReplayCall;
 use aspen_protocol::{ErrorReply, ReplayedCall};
-use aspen_store::Runtime;
-use openraft::async_runtime::AsyncRuntime;
 
 use crate::access::Sender;
 use crate::functions::runner::{FunctionRunner, Reporter, run_in_background};
@@ -69,7 +67,8 @@ pub async fn replay_call(
     let mut was = call(old);
     let mut now = call(component);
     // The change log does not record the alias, whose fuel limit the call may have needed.
-    let aliases = replica.reader.read(|view, _| view.components().aliases()).map_err(failed)?;
+    let aliases = replica.reader.fetch(|view, _| view.components().aliases()).await;
+    let aliases = aliases.map_err(failed)?;
     let limits = aliases.iter().filter(|(_, it)| it.mentions(&old)).map(|(_, it)| it.fuel_limit);
     let functions = Reporter::new(node.functions().clone(), limits.max().flatten());
     // Charge the time to the requesting client, not the original caller.
@@ -98,18 +97,11 @@ pub async fn replay_call(
 
 /// Returns the change set after a revision.
 async fn change_set(replica: &Replica, after: Revision) -> Result<ChangeSet, ErrorReply> {
-    let reader = replica.reader.clone();
-    let read = Runtime::spawn_blocking(move || {
-        let mut next = None;
-        let read = reader.changes(after, &mut |set| {
-            next = Some(set.clone());
-            false
-        });
-        read.map(|_| next)
-    });
-    let read = read
-        .await
-        .map_err(|_| ErrorReply::Failed { reason: "panic while reading the change log".into() })?;
+    let first = |next: &mut Option<ChangeSet>, set: &ChangeSet| {
+        *next = Some(set.clone());
+        false
+    };
+    let read = replica.reader.fold_changes(after, None, first).await.map_err(failed)?;
     let missing = || ErrorReply::Invalid { reason: format!("no revision exists after {after}") };
-    read.map_err(failed)?.ok_or_else(missing)
+    read.ok().and_then(|(next, _)| next).ok_or_else(missing)
 }

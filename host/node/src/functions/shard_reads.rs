@@ -88,15 +88,17 @@ pub async fn with_shards<'a, T: Send + 'static>(
     slot.run(work, serve).await
 }
 
-/// Resolves a call's alias on the local replica of its coordinator.
-pub fn resolve_local(
+/// Resolves the aliases of calls in one read of the local replica of their coordinator.
+pub async fn resolve_local(
     replica: &Replica,
-    call: &Call,
-) -> Result<Option<(Resolved, Header)>, ErrorReply> {
-    let found = replica.reader.read(|view, header| {
-        Ok(resolve(view, &call.component, &call.key)?.map(|resolved| (resolved, header)))
+    calls: &[Call],
+) -> Result<(Vec<Option<Resolved>>, Header), ErrorReply> {
+    let wanted = Vec::from_iter(calls.iter().map(|it| (it.component.clone(), it.key.clone())));
+    let found = replica.reader.fetch(move |view, header| {
+        let all = wanted.iter().map(|(component, key)| resolve(view, component, key));
+        Ok((all.collect::<Result<Vec<_>, HostError>>()?, header))
     });
-    found.map_err(failed)
+    found.await.map_err(failed)
 }
 
 /// Returns what metrics need to know about a run, unless it was refused.
@@ -186,8 +188,8 @@ async fn serve(
 ) -> Result<Found, ErrorReply> {
     match need {
         Need::Component(hash) => {
-            let component = home.reader.read(|view, _| view.components().component(&hash));
-            Ok(Found { component: component.map_err(failed)?, ..Found::default() })
+            let component = home.reader.fetch(move |view, _| view.components().component(&hash));
+            Ok(Found { component: component.await.map_err(failed)?, ..Found::default() })
         }
         Need::Records(fetches) => {
             let all = fetches.into_iter().map(|(shard, it)| fetch(runner, state, shard, it));
@@ -207,7 +209,10 @@ async fn fetch(
         ReadState::Snapshot(snapshot) => return snapshot.read(node, shard, fetch).await,
         ReadState::AtLeast(revisions) => revisions,
     };
-    if let Some(fetched) = fetch_local(node, revisions, shard, &fetch) {
+    if let Ok(replica) = local_replica(node, shard)
+        && let Ok(fetched) = replica.fetch(&fetch, Fetch::read).await
+        && Some(&fetched.at.0) >= revisions.get(&shard)
+    {
         return Ok(fetched);
     }
     let unresponsive = &runner.groups.unresponsive;
@@ -238,6 +243,7 @@ async fn release_if_slow<T>(permit: &Mutex<Option<Permit>>, wait: impl Future<Ou
     wait.await
 }
 
+/// Blocks on disk I/O, so only guest threads call it.
 fn fetch_local(
     node: &LocalNode,
     revisions: &Revisions,

@@ -100,8 +100,10 @@ pub async fn fire_timers(weak: Weak<FunctionRunner>) {
                 let weak = weak.clone();
                 let mut progress = known.remove(&shard).unwrap_or_default();
                 jobs.start(shard, async move {
-                    // After a failure, this leader or the next one tries again.
-                    drain(&weak, &replica, &mut progress).await;
+                    if !progress.is_still_idle(&replica).await {
+                        // After a failure, this leader or the next one tries again.
+                        drain(&weak, &replica, &mut progress).await;
+                    }
                     progress
                 });
             }
@@ -110,7 +112,7 @@ pub async fn fire_timers(weak: Weak<FunctionRunner>) {
 }
 
 impl Progress {
-    /// Returns true if no timer can be due. Costs at most one lookup.
+    /// Returns true if the shard's status shows that no timer can be due.
     fn is_idle(&mut self, replica: &Replica) -> bool {
         let header = replica.reader.status().header;
         if header.timers_paused {
@@ -118,13 +120,19 @@ impl Progress {
             self.idle = None;
             return true;
         }
-        let Some((seen, _)) = self.idle.as_mut().filter(|(_, due)| replica.now() < *due) else {
+        self.idle.is_some_and(|(seen, due)| seen == header.revision && replica.now() < due)
+    }
+
+    /// Returns true if no timer can be due although the shard has changed. Costs one lookup.
+    async fn is_still_idle(&mut self, replica: &Replica) -> bool {
+        let Some((seen, due)) = self.idle.filter(|(_, due)| replica.now() < *due) else {
             return false;
         };
-        let changed = || replica.reader.read_cached(|view, _| TimerQueue::last_change(view));
-        let is_idle = *seen == header.revision || changed().is_ok_and(|it| it <= Some(*seen));
+        let revision = replica.reader.status().header.revision;
+        let changed = replica.reader.fetch(|view, _| TimerQueue::last_change(view)).await;
+        let is_idle = changed.is_ok_and(|it| it <= Some(seen));
         if is_idle {
-            *seen = header.revision;
+            self.idle = Some((revision, due));
         }
         is_idle
     }
@@ -135,15 +143,16 @@ impl Progress {
         view: &dyn View,
         header: &Header,
         now: Timestamp,
+        instant: Instant,
     ) -> Result<Vec<Owner>, HostError> {
         if TimerQueue::last_change(view)?.is_none() {
             *self = Self { idle: Some((header.revision, now.after(u64::MAX))), ..Self::default() };
             return Ok(vec![]);
         }
-        let is_rewound = self.rewind.is_none_or(|rewind| rewind <= Instant::now());
+        let is_rewound = self.rewind.is_none_or(|rewind| rewind <= instant);
         if is_rewound {
             self.queues.clear();
-            self.rewind = Some(Instant::now() + TIMER_REWIND_INTERVAL);
+            self.rewind = Some(instant + TIMER_REWIND_INTERVAL);
         }
         let mut owners = vec![];
         let mut next = now.after(TIMER_LOOKAHEAD_MS);
@@ -183,8 +192,16 @@ async fn drain(
         let runner =
             runner.upgrade().filter(|it| it.node.leads(replica.id) && replica.has_quorum())?;
         let now = replica.now();
-        let owners = replica.reader.read(|view, header| progress.due_owners(view, &header, now));
-        for owner in owners.ok()? {
+        let instant = Instant::now();
+        let mut moved = std::mem::take(progress);
+        let read = replica.reader.offload(move |reader| {
+            let owners =
+                reader.read(|view, header| moved.due_owners(view, &header, now, instant))?;
+            Ok((owners, moved))
+        });
+        let (owners, moved) = read.await.ok()?;
+        *progress = moved;
+        for owner in owners {
             let Some(last) = ends.insert(owner, None).unwrap_or(Some(BatchEnd::default())) else {
                 continue;
             };
@@ -218,10 +235,13 @@ async fn fire(
 ) -> Option<BatchEnd> {
     // Batches start small, so that the scheduler learns what a function costs.
     let size = (2 * last.passed).clamp(1, TIMER_BATCH_MAX);
-    let due = replica.reader.read(|view, _| {
-        let due = queue.peek(view, Some(replica.now()), size)?.into_iter();
+    let now = replica.now();
+    let position = queue.clone();
+    let due = replica.reader.fetch(move |view, _| {
+        let due = position.peek(view, Some(now), size)?.into_iter();
         due.map(|queued| Ok((queued.load(view)?, queued))).collect::<Result<Vec<_>, _>>()
     });
+    let due = due.await.ok()?;
     access::ensure_current(&runner.access).await.ok()?;
     let mut entries = EntryBatch::default();
     let mut runs = vec![];
@@ -230,7 +250,7 @@ async fn fire(
     let stamp = replica.now();
     let arrived = Instant::now();
     let mut previous = None;
-    for ((timer, mut run), queued) in due.ok()? {
+    for ((timer, mut run), queued) in due {
         let mut payers = Payers::default();
         let mut owner = Owner::ADMIN;
         let mut estimate = None;
@@ -396,7 +416,7 @@ pub async fn timers(node: &LocalNode, request: request::Timers) -> Result<TimerP
     // A cross-shard call is acknowledged before its participants have applied it.
     let range = TimerId::range(request.filter.component.as_ref());
     wait_for_writers(node, &replica, &range).await?;
-    let page = replica.reader.read(|view, header| {
+    let page = replica.reader.fetch(move |view, header| {
         let mut page = TimerPage::read(view, &request.filter, request.after.as_ref())?;
         for timer in &mut page.timers {
             if header.timers_paused && timer.state == TimerState::Pending {
@@ -405,5 +425,5 @@ pub async fn timers(node: &LocalNode, request: request::Timers) -> Result<TimerP
         }
         Ok(page)
     });
-    page.map_err(failed)
+    page.await.map_err(failed)
 }

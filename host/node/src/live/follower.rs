@@ -202,9 +202,8 @@ pub async fn changed_keys(
         let until = Instant::now() + CHANGED_KEYS_WAIT;
         replica.watchers.wait(&replica.reader, &KeyRange::all(), after, until).await;
     }
-    let mut keys = vec![];
     let mut bytes = 0;
-    let read = replica.reader.changes(after, &mut |set| {
+    let read = replica.reader.fold_changes(after, Vec::new(), move |keys, set| {
         if bytes > CHANGES_READ_BYTES {
             return false;
         }
@@ -213,6 +212,6 @@ pub async fn changed_keys(
         true
     });
     // After an error, the functions run again and report it if it persists.
-    let read = read.ok().and_then(Result::ok);
-    Ok(read.map(|read| ChangedKeys { keys, through: read.through }))
+    let read = read.await.ok().and_then(Result::ok);
+    Ok(read.map(|(keys, read)| ChangedKeys { keys, through: read.through }))
 }

@@ -6,6 +6,7 @@
 //! Out of scope: retries and failover (`aspen_client::Subscription`).
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
@@ -145,7 +146,7 @@ impl LiveQueries {
         let query = &poll.query;
         let number = series.state().started;
         let component = (query.shard, query.call.component.clone());
-        let deployment = Deployment::read(node, &component)?;
+        let deployment = Deployment::read(node, &component).await?;
         let (reply, mut read) = query_tracked(poll.runner, poll.from, query.clone()).await?;
         let surcharge = if query.cross_shard { cost::SEARCH_UNITS } else { 0 };
         poll.units += cost::of_outcome(&reply.outcome) + surcharge;
@@ -188,7 +189,7 @@ impl LiveQueries {
     }
 
     /// Drops idle series, and invalidates results whose code, leader or time is out of date.
-    fn sweep(&self, node: &LocalNode) {
+    async fn sweep(&self, node: &LocalNode) {
         let now = Instant::now();
         let mut deployments = BTreeMap::new();
         let mut all = vec![];
@@ -198,9 +199,17 @@ impl LiveQueries {
             is_polled || now < *series.state().idle_since.get_or_insert(now) + LIVE_IDLE_MAX
         });
         for series in all {
+            let component = series.state().latest.as_ref().map(|it| it.component.clone());
+            let Some(component) = component else { continue };
+            let deployment = match deployments.entry(component) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => {
+                    let read = Deployment::read(node, unknown.key()).await;
+                    unknown.insert(read)
+                }
+            };
+            // An evaluation that is newer than the read is at worst repeated.
             let Some(latest) = &series.state().latest else { continue };
-            let deployment = deployments.entry(latest.component.clone());
-            let deployment = deployment.or_insert_with_key(|it| Deployment::read(node, it));
             let has_expired = latest.expires.is_some_and(|expires| expires <= now);
             if has_expired || deployment.as_ref() != Ok(&latest.deployment) {
                 series.staleness.invalidate(latest.number);
@@ -218,7 +227,7 @@ impl Sweeper {
         loop {
             sleep(LIVE_SWEEP_INTERVAL).await;
             let Some(node) = node.upgrade() else { return };
-            self.0.sweep(&node);
+            self.0.sweep(&node).await;
         }
     }
 }

@@ -128,7 +128,7 @@ impl Series {
 
 impl Deployment {
     /// Reads the deployment. Fails unless this node can serve live queries for the shard.
-    pub fn read(
+    pub async fn read(
         node: &LocalNode,
         (shard, component): &(ShardId, ComponentRef),
     ) -> Result<Deployment, ErrorReply> {
@@ -139,13 +139,14 @@ impl Deployment {
         if !replica.reader.status().change_log.retention.is_on() {
             return Err(ErrorReply::Compacted { horizon: None });
         }
-        let found = replica.reader.read(|view, header| {
-            let (alias, is_stored) = match component {
+        let component = component.clone();
+        let found = replica.reader.fetch(move |view, header| {
+            let (alias, is_stored) = match &component {
                 ComponentRef::Name(name) => (view.components().alias(name)?, false),
                 ComponentRef::Hash(hash) => (None, view.components().has_component(hash)?),
             };
             Ok(Deployment { exists: is_stored || alias.is_some(), alias, profile: header.profile })
         });
-        found.map_err(failed)
+        found.await.map_err(failed)
     }
 }

@@ -1,6 +1,6 @@
 //! Node metrics.
 //!
-//! Guarantees an immediate response based on local state.
+//! Guarantees a response based on local state, without waiting for apply or for other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -11,8 +11,9 @@ use aspen_core::function::FunctionStatistics;
 use aspen_core::ids::{ComponentHash, Name, ShardId};
 use aspen_core::state::TimerHealth;
 use aspen_protocol::{
-    ClientUsage, ErrorReply, NodeActivity, NodeMetrics, Request, RequestKind, Response,
+    ClientUsage, ErrorReply, MemoryUse, NodeActivity, NodeMetrics, Request, RequestKind, Response,
 };
+use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::access::Grants;
@@ -23,12 +24,14 @@ use crate::reads::WatchLag;
 use crate::replication::LocalNode;
 
 /// Returns this node's metrics.
-pub fn metrics(
+pub async fn metrics(
     node: &LocalNode,
     recorder: &RequestRecorder,
     grants: &Grants,
     watch_lag: &WatchLag,
 ) -> NodeMetrics {
+    let activity = activity(node).await;
+    let components = components(node).await;
     NodeMetrics {
         node: node.id(),
         version: env!("CARGO_PKG_VERSION").into(),
@@ -36,40 +39,56 @@ pub fn metrics(
         clock_ahead_ms: node.clock().off_ms().unwrap_or(0),
         timing: node.timing().status(),
         disk: disk_use(node),
+        memory: memory_use(node),
         replicas: node.replicas().map(|replica| replica.status()).collect(),
         requests: recorder.all(),
         log_commits: node.opener().log.commits(),
         functions: functions(node),
-        components: components(node),
+        components,
         clients: clients(grants),
         activity: NodeActivity {
             hot_keys: recorder.hot_keys(),
             watch_lag: watch_lag.histogram().clone(),
-            ..activity(node)
+            ..activity
         },
     }
 }
 
+fn memory_use(node: &LocalNode) -> MemoryUse {
+    let memory = &node.opener().memory;
+    MemoryUse {
+        budget: memory.total(),
+        resident: memory.resident(),
+        memtables: node.replicas().map(|replica| replica.reader.memtable_bytes()).sum(),
+        record_cache: memory.record_cache_bytes(),
+        page_cache: memory.page_cache_bytes(),
+        log_cache: node.opener().log.cache_bytes(),
+    }
+}
+
 /// Returns metrics for background work.
-fn activity(node: &LocalNode) -> NodeActivity {
+async fn activity(node: &LocalNode) -> NodeActivity {
     let mut activity = NodeActivity::default();
     let mut peer_lag = BTreeMap::new();
+    let mut timers = vec![];
     for replica in node.replicas() {
         let (flushes, snapshots) = replica.reader.flush_and_snapshot_times();
         activity.flushes.add(&flushes);
         activity.snapshots.add(&snapshots);
-        if node.leads(replica.id)
-            && let Ok(timers) =
-                replica.reader.read(|view, _| TimerHealth::read(view, replica.now()))
-        {
-            activity.timers.failed += timers.failed;
-            activity.timers.overdue_ms = activity.timers.overdue_ms.max(timers.overdue_ms);
+        if node.leads(replica.id) {
+            let reader = replica.reader.clone();
+            let now = replica.now();
+            timers.push(async move { reader.fetch(move |it, _| TimerHealth::read(it, now)).await });
         }
         for (member, lag) in replica.member_lag() {
             *peer_lag.entry(member).or_default() += lag;
         }
     }
-    activity.jobs = crate::jobs::health(node).unwrap_or_default();
+    for timers in join_all(timers).await.into_iter().flatten() {
+        activity.timers.failed += timers.failed;
+        activity.timers.overdue_ms = activity.timers.overdue_ms.max(timers.overdue_ms);
+    }
+    activity.jobs = crate::jobs::health(node).await.unwrap_or_default();
     peer_lag.remove(&node.id());
     NodeActivity { peer_lag: peer_lag.into_iter().collect(), ..activity }
 }
@@ -90,11 +109,11 @@ fn functions(node: &LocalNode) -> Vec<FunctionStatistics> {
 }
 
 /// Returns the alias targets from an arbitrary local replica. They normally match on all shards.
-fn components(node: &LocalNode) -> Vec<(Name, ComponentHash)> {
+async fn components(node: &LocalNode) -> Vec<(Name, ComponentHash)> {
     let Some(replica) = node.replicas().find(|replica| replica.id != ShardId::SYSTEM) else {
         return vec![];
     };
-    let aliases = replica.reader.read(|view, _| view.components().aliases());
+    let aliases = replica.reader.fetch(|view, _| view.components().aliases()).await;
     // If the aliases cannot be read, the metrics are labeled with component hashes.
     let aliases = aliases.unwrap_or_default().into_iter();
     aliases.map(|(name, alias)| (name, alias.current().component)).collect()

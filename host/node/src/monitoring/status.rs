@@ -42,6 +42,7 @@ pub fn status(node: &LocalNode) -> NodeStatus {
         clock_ahead_ms: node.clock().off_ms().unwrap_or(0),
         is_log_full: disk.log > disk.log_max,
         paths: paths(node),
+        space: Box::new(disk.space),
         timing: Box::new(node.timing().status()),
     }
 }
@@ -70,5 +71,6 @@ pub fn disk_use(node: &LocalNode) -> DiskUse {
         states: logs.iter().map(|log| log.state).sum(),
         state_files: node.replicas().map(|replica| replica.reader.bytes()).sum(),
         snapshots: node.replicas().map(|replica| replica.reader.snapshot_bytes()).sum(),
+        space: node.space.status(),
     }
 }

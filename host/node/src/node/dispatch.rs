@@ -41,8 +41,8 @@ pub struct Features {
 
 impl Features {
     /// Collects the metrics of all features.
-    pub fn metrics(&self) -> NodeMetrics {
-        monitoring::metrics(&self.node, &self.recorder, &self.access.grants, &self.watch_lag)
+    pub async fn metrics(&self) -> NodeMetrics {
+        monitoring::metrics(&self.node, &self.recorder, &self.access.grants, &self.watch_lag).await
     }
 }
 
@@ -151,6 +151,6 @@ async fn dispatch_one(
         Cluster(_, reply) => reply(monitoring::cluster(node)?),
         Status(_, reply) => reply(monitoring::status(node)),
         Disk(_, reply) => reply(monitoring::disk_use(node)),
-        Metrics(_, reply) => reply(Box::new(features.metrics())),
+        Metrics(_, reply) => reply(Box::new(Box::pin(features.metrics()).await)),
     })
 }

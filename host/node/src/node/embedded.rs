@@ -88,7 +88,8 @@ async fn start(directory: Directory) -> Result<Embedded, NodeError> {
     let functions = Arc::new(WasmFunctions::new(functions).context(EngineSnafu)?);
     let timing = Timing::default();
     let states = directory.path().to_path_buf();
-    let config = NodeConfig { identity, states, timing, clock: Clock::system(), cache_bytes: None };
+    let config =
+        NodeConfig { identity, states, timing, clock: Clock::system(), memory_bytes: None };
     let node = ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address)), functions).await?;
     let started = async {
         node.initialize(&[(node_id, address)]).await?;

@@ -15,8 +15,10 @@ use aspen_core::ids::{Caller, Name, NodeId, Owner, ShardId};
 use aspen_core::placement::{Placement, ShardRouter};
 use aspen_functions::WasmFunctions;
 use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, SharedPool, Transport};
-use aspen_protocol::{ErrorReply, NodeMetrics, PROTOCOL_VERSION, ReplicaStatus, forward};
-use aspen_store::{Log, RecordCache, Supervisor, is_disk_full};
+use aspen_protocol::{
+    ErrorReply, NodeMetrics, PROTOCOL_VERSION, ReplicaStatus, SpaceStatus, forward,
+};
+use aspen_store::{Log, MemoryBudget, Supervisor};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
@@ -75,7 +77,7 @@ impl ShardedRaftNode {
         transport: Arc<dyn Transport>,
         functions: Arc<WasmFunctions>,
     ) -> Result<Arc<ShardedRaftNode>, NodeError> {
-        let NodeConfig { identity, states, timing, clock, cache_bytes } = config;
+        let NodeConfig { identity, states, timing, clock, memory_bytes } = config;
         let shards = identity.shards;
         let router = ShardRouter::new(shards).ok();
         let Some(router) = router else { return ShardsSnafu { shards }.fail() };
@@ -90,7 +92,7 @@ impl ShardedRaftNode {
             router,
             states,
             log,
-            cache: cache_bytes.map(RecordCache::new).unwrap_or_default(),
+            memory: memory_bytes.map(MemoryBudget::new).unwrap_or_default(),
             log_bytes_max: timing.log_bytes,
             timing: Arc::new(NetworkTiming::new(&raft)),
             raft,
@@ -101,7 +103,7 @@ impl ShardedRaftNode {
                 None => observer.record_entry(owner),
             }),
             clock: Arc::new(NodeClock::new(clock)),
-            open_permits: Semaphore::new(CONCURRENT_OPENS_MAX),
+            open_permits: Semaphore::new(CONCURRENT_OPENS_MAX).into(),
         };
         let attempts = Arc::new(Attempts::default());
         let node = Arc::new(LocalNode::new(opener, leader_server(attempts.clone())));
@@ -138,7 +140,7 @@ impl ShardedRaftNode {
             .spawn(crate::jobs::run(Arc::downgrade(node.local()), node.connector()));
         tracing::info!(
             version = env!("CARGO_PKG_VERSION"),
-            cache_bytes,
+            memory_bytes,
             "node {} has started",
             node.id()
         );
@@ -171,6 +173,12 @@ impl ShardedRaftNode {
     /// measurements if it is `None`. Nodes that use measurements allow for at least this value.
     pub fn set_round_trip(&self, round_trip: Option<Duration>) {
         self.local().timing().update(|known| known.fixed = round_trip);
+    }
+
+    /// Reports the process's resident memory, so that caches and memtables shrink when it nears the
+    /// budget. Call this several times per second, and only if the node has its own process.
+    pub fn observe_memory(&self, resident_bytes: u64) {
+        self.local().opener().memory.observe(resident_bytes);
     }
 
     /// Logs requests that take `limit` or longer, except watches, to `aspen_node::slow` at level
@@ -258,14 +266,17 @@ impl ShardedRaftNode {
     /// Returns the disk error that stopped the log or a replica, if any. Recovery requires making
     /// disk space available and restarting the node.
     pub fn disk_failure(&self) -> Option<String> {
-        let failed = self.features.node.replicas().filter_map(|replica| replica.reader.failed());
-        let mut full = failed.filter(|reason| is_disk_full(reason));
-        self.features.node.opener().log.failed().or_else(|| full.next())
+        self.features.node.disk_failure()
+    }
+
+    /// Returns the latest measurement of this node's disk.
+    pub fn space(&self) -> SpaceStatus {
+        self.features.node.space.status()
     }
 
     /// Returns this node's metrics.
-    pub fn metrics(&self) -> NodeMetrics {
-        self.features.metrics()
+    pub async fn metrics(&self) -> NodeMetrics {
+        self.features.metrics().await
     }
 
     /// Restores part of a backup into a shard, before the node starts serving. There is no timeout,
@@ -300,6 +311,8 @@ async fn stop(node: Arc<LocalNode>) {
     transfer_all_leadership(&node).await;
     node.begin_stop();
     node.tasks().stop().await;
+    // A canceled repair may still be writing to the directory.
+    drop(node.opener().open_permits.acquire_many(CONCURRENT_OPENS_MAX as u32).await);
     let replicas: Vec<Arc<Replica>> = node.replicas().collect();
     join_all(replicas.iter().map(|replica| replica.close())).await;
     // Errors can be ignored: acknowledged writes are already durable, and a disk failure would
@@ -323,14 +336,14 @@ async fn transfer_all_leadership(node: &LocalNode) {
 /// Opens the system group's replica, then the others.
 async fn open_replicas(Features { node, access, .. }: &Features) -> Result<(), NodeError> {
     placement::open_replica(node, ShardId::SYSTEM).await?;
-    placement::reload_map(node);
+    placement::reload_map(node).await;
     // A replica that began with another layout would diverge.
     let found = node.opener().router.shards();
     let shards = node.map().placement.layouts.first().map_or(found, |it| it.router.shards());
     if found != shards {
         return Err(NodeError::FirstLayout { found, shards });
     }
-    access::load_at_startup(access);
+    access::load_at_startup(access).await;
     // A replica with local files is treated as a member, regardless of the map, until its group
     // confirms its removal.
     let is_here = |shard: &ShardId| {
@@ -375,8 +388,11 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(replication::check_digests(weak(), timing.digest_check));
     tasks.spawn(monitoring::sample_rates(weak()));
     tasks.spawn(replication::track_freshness(weak()));
+    tasks.spawn(replication::monitor_space(weak()));
     tasks.spawn(replication::limit_log_sizes(weak()));
     tasks.spawn(replication::vacuum_states(weak(), timing.vacuum));
+    tasks.spawn(placement::repair_replicas(weak()));
+    tasks.spawn(placement::scrub_replicas(weak(), timing.scrub));
     tasks.spawn(placement::balance_leaders(weak()));
     tasks.spawn(placement::discover_members(weak(), node.membership().refused()));
 }

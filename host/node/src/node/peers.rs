@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use aspen_core::codec::{decode, encode};
+use aspen_core::cross_shard::Fetch;
 use aspen_core::ids::{LayoutId, ShardId};
 use aspen_net::PeerId;
 use aspen_protocol::ErrorReply;
@@ -79,7 +80,9 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
             reply(placement::handle_address_change(node, from, &address))
         }
         PeerMessage::Protocol => reply(features.protocol.load(Ordering::Relaxed)),
-        PeerMessage::Ping => reply(node.timing().needed()),
+        PeerMessage::Ping => {
+            reply((node.timing().needed(), node.space.alarmed().contains(&node.id())))
+        }
         PeerMessage::Dial { address } => reply(placement::can_dial(node, &address).await),
         PeerMessage::Clock => reply(node.clock().machine_ms()),
         PeerMessage::Access { epoch } => {
@@ -196,9 +199,9 @@ async fn dispatch_leader(
         LeaderRequest::ChangedKeys { after, wait } => {
             LeaderReply::ChangedKeys(Box::pin(live::changed_keys(replica, after, wait)).await?)
         }
-        LeaderRequest::Fetch(fetch) => LeaderReply::Fetched(
-            replica.reader.read_cached(|view, header| fetch.read(view, header))?,
-        ),
+        LeaderRequest::Fetch(fetch) => {
+            LeaderReply::Fetched(Box::pin(replica.fetch(&fetch, Fetch::read)).await?)
+        }
         LeaderRequest::Reserve(reserve) => {
             let (fetched, has_waited) =
                 Box::pin(cross_shard::reserve(node, replica, layout, reserve)).await?;

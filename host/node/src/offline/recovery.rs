@@ -162,7 +162,7 @@ async fn rebuild(
         },
         identity: source.identity.store(),
         purged: log.purged(),
-        cache: Default::default(),
+        memory: Default::default(),
     };
     let mut state = Replay::resume(config).map_err(io::Error::other)?;
     // If the log is behind the state, it has been superseded by a snapshot and there is nothing to

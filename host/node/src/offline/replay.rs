@@ -107,7 +107,7 @@ fn replay_here(data: &Path, shard: ShardId, index: u64) -> Result<Vec<ReplayRepo
         router: router.context(NoReplicaSnafu { path: data, shard })?,
         identity: identity.store(),
         purged: None,
-        cache: Default::default(),
+        memory: Default::default(),
     };
     let replay = Replay::open(&from, config).context(ReplayStoreSnafu)?;
     let replayed = run(replay, log.shard(shard), shard, index);

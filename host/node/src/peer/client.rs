@@ -60,8 +60,9 @@ impl PeerReplica {
         &self.network.timing
     }
 
-    /// Returns the round-trip time that the peer needs, or `None` if it does not respond.
-    pub async fn ping(&self) -> Option<Duration> {
+    /// Returns the round-trip time that the peer needs and whether its space alarm is raised, or
+    /// `None` if it does not respond.
+    pub async fn ping(&self) -> Option<(Duration, bool)> {
         self.send(Purpose::Raft, PeerMessage::Ping, PING_WAIT).await.ok()
     }
 

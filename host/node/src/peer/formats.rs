@@ -32,5 +32,5 @@ pub enum PeerFormats {
     Profiles(Vec<ProfileId>),
     Confirmed(Vec<ConfirmedShard>),
     Moved(Vec<String>),
-    Ping(Duration),
+    Ping((Duration, bool)),
 }

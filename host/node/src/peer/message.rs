@@ -95,7 +95,7 @@ pub enum PeerMessage {
     Reverted {
         acknowledged: LogId,
     },
-    /// Measures the round-trip time. Returns the node's `NetworkTiming::needed`.
+    /// Measures the round-trip time. Returns the node's `NetworkTiming::needed` and space alarm.
     Ping,
     /// Asks the node to dial a node that wants to join. Returns true if it answers.
     Dial {

@@ -128,8 +128,11 @@ impl RaftPeer {
         offset: u64,
     ) -> Result<SnapshotProgress, StreamingError<TypeConfig>> {
         let Snapshot { meta, snapshot: file } = snapshot;
-        let data = self.reader.snapshot_chunk(file, offset, SNAPSHOT_CHUNK_BYTES);
-        let data = data.map_err(unreachable)?;
+        let owned = file.clone();
+        let read = self
+            .reader
+            .offload(move |it| Ok(it.snapshot_chunk(&owned, offset, SNAPSHOT_CHUNK_BYTES)));
+        let data = read.await.map_err(unreachable)?.map_err(unreachable)?;
         let meta = meta.clone();
         let bytes = file.bytes;
         let checksum = file.checksum;

@@ -18,8 +18,7 @@ use futures::future::join_all;
 use crate::peer::{Operators, parse_address};
 use crate::placement::map::{OPERATORS_KEY, reload_map};
 use crate::placement::version_gate::{PROTOCOL_KEY, may_join};
-use crate::replica::failed;
-use crate::replication::system::{latest, read, stored, update_reading, write_of};
+use crate::replication::system::{SystemValues, latest, update_reading, write_of};
 use crate::replication::{LocalNode, synced_leader};
 
 /// Details of a request to add a node.
@@ -68,7 +67,7 @@ async fn check_connectivity(
     unreached: &[NodeId],
 ) -> Result<(), ErrorReply> {
     synced_leader(node, ShardId::SYSTEM).await?;
-    reload_map(node);
+    reload_map(node).await;
     let members = node.map().replicas(ShardId::SYSTEM);
     // The retry of a join that has committed must succeed.
     if members.iter().any(|(_, member)| member == address) {
@@ -126,7 +125,7 @@ pub async fn change(
     Joining { invited, supported, operator }: Joining,
 ) -> Result<(u64, Option<NodeId>), ErrorReply> {
     synced_leader(node, ShardId::SYSTEM).await?;
-    reload_map(node);
+    reload_map(node).await;
     if node.map().epoch == 0 {
         let reason = "the cluster is still bootstrapping".into();
         return Err(ErrorReply::Unavailable { reason });
@@ -136,25 +135,31 @@ pub async fn change(
         _ => alive(node).await,
     };
     let given = Mutex::new(None);
-    let make = |placement: &mut Placement, also: &mut Vec<WriteOp>, reads: &mut Vec<Read>| {
+    let invitation = invited.map(invitation_key);
+    let mut others = vec![PROTOCOL_KEY, OPERATORS_KEY];
+    others.extend(invitation.as_deref());
+    let make = |placement: &mut Placement,
+                also: &mut Vec<WriteOp>,
+                values: &SystemValues,
+                reads: &mut Vec<Read>| {
         if let Some(supported) = supported {
-            may_join(read::<u32>(node, PROTOCOL_KEY, reads)?, supported)?;
+            may_join(values.read::<u32>(PROTOCOL_KEY, reads)?, supported)?;
         }
         let before = placement.clone();
         let added = placement.change(&change, &alive).map_err(refusal)?;
-        if let Some(by) = invited {
-            also.push(use_invitation(node, by, added)?);
+        if let Some(name) = &invitation {
+            also.push(use_invitation(name, values.read(name, reads)?, added)?);
         }
         *given.lock() = added;
         let mut is_changed = *placement != before;
         if let Some((added, operator)) = added.zip(operator) {
-            let mut operators: Operators = read(node, OPERATORS_KEY, reads)?;
+            let mut operators: Operators = values.read(OPERATORS_KEY, reads)?;
             is_changed |= operators.insert(added, operator) != Some(operator);
             also.push(write_of(OPERATORS_KEY, &operators)?);
         }
         Ok(is_changed)
     };
-    let map = update_reading(node, PLACEMENT_KEY, make).await?;
+    let map = update_reading(node, PLACEMENT_KEY, &others, make).await?;
     let node = given.into_inner();
     Ok((map.epoch, node))
 }
@@ -165,24 +170,26 @@ pub async fn check_invitation(
     change: &PlacementChange,
     by: Caller,
 ) -> Result<(), ErrorReply> {
+    // Read the invitation first, so that the map includes any node that has used it.
+    let name = invitation_key(by);
+    let used = latest(node, &name).await?.value;
     let mut placement = latest::<Placement>(node, PLACEMENT_KEY).await?.value;
-    use_invitation(node, by, placement.change(change, &BTreeSet::new()).map_err(refusal)?).map(drop)
+    let added = placement.change(change, &BTreeSet::new()).map_err(refusal)?;
+    use_invitation(&name, used, added).map(drop)
+}
+
+fn invitation_key(by: Caller) -> String {
+    format!("invited/{by}")
 }
 
 /// Returns the write that records which node used an invitation. The node id distinguishes a retry,
 /// which has the same id, from a removed node trying to rejoin, which would get a new one.
 fn use_invitation(
-    node: &LocalNode,
-    by: Caller,
+    name: &str,
+    used: Option<NodeId>,
     added: Option<NodeId>,
 ) -> Result<WriteOp, ErrorReply> {
-    let name = format!("invited/{by}");
-    let used: Option<NodeId> = stored(node, &name).map_err(failed)?.and_then(|used| used.value);
-    if used.is_none() || used == added {
-        write_of(&name, &added)
-    } else {
-        Err(ErrorReply::JoinUsed)
-    }
+    if used.is_none() || used == added { write_of(name, &added) } else { Err(ErrorReply::JoinUsed) }
 }
 
 /// Returns the nodes that are currently responding.

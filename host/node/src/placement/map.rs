@@ -8,12 +8,13 @@ use std::sync::{Arc, Weak};
 
 use aspen_core::ids::ShardId;
 use aspen_core::placement::{PLACEMENT_KEY, Placement};
+use aspen_core::view::HostError;
 use aspen_protocol::ErrorReply;
 use tokio::sync::Notify;
 
 use crate::limits::DISCOVERY_INTERVAL;
 use crate::peer::{Members, PlacementMap};
-use crate::replication::system::{SystemValue, stored};
+use crate::replication::system::{SystemValue, SystemValues};
 use crate::replication::{LocalNode, system};
 
 /// The system group key that lists the operators. It changes only together with the map.
@@ -21,26 +22,27 @@ pub const OPERATORS_KEY: &str = "operators";
 
 /// Keeps the local map and the set of allowed peers in sync with the system group.
 pub async fn follow(node: Weak<LocalNode>) {
-    system::follow(node, reload_map).await;
+    system::follow(node, |node| async move { reload_map(&node).await }).await;
 }
 
 /// Adopts the stored map if it is newer than the local copy.
-pub fn reload_map(node: &LocalNode) {
-    let _reloading = node.reloading_map.lock();
-    match stored(node, PLACEMENT_KEY) {
-        Ok(Some(SystemValue { epoch, value: placement })) if epoch > node.map().epoch => {
-            let map = PlacementMap { epoch, placement };
-            match stored(node, OPERATORS_KEY) {
-                Ok(found) => node
-                    .membership()
-                    .set_operators(found.map(|it| it.value).unwrap_or_default(), &map),
-                Err(fault) => return tracing::error!("cannot read the operator keys: {fault}"),
-            }
-            node.set_map(map);
-        }
-        Ok(_) => {}
-        Err(fault) => tracing::error!("cannot read the placement map: {fault}"),
+pub async fn reload_map(node: &LocalNode) {
+    if let Err(fault) = adopt_stored(node).await {
+        tracing::error!("cannot read the placement map: {fault}");
     }
+}
+
+async fn adopt_stored(node: &LocalNode) -> Result<(), HostError> {
+    let values = SystemValues::fetch(node, &[PLACEMENT_KEY, OPERATORS_KEY]).await?;
+    let Some(values) = values else { return Ok(()) };
+    let SystemValue { epoch, value: placement } = values.get(PLACEMENT_KEY)?;
+    let _reloading = node.reloading_map.lock();
+    if epoch > node.map().epoch {
+        let map = PlacementMap { epoch, placement };
+        node.membership().set_operators(values.get(OPERATORS_KEY)?.value, &map);
+        node.set_map(map);
+    }
+    Ok(())
 }
 
 /// Retries an update until it commits, or until `change` fails or has nothing to do. Returns the

@@ -30,7 +30,7 @@ pub async fn reconfigure(
     // The local map may be older than the membership: a crash can roll the map back to an earlier
     // entry, and the node may be partitioned.
     caught_up(node).await.map_err(|error| error.to_string())?;
-    reload_map(node);
+    reload_map(node).await;
     if TargetMembers::of(&node.map(), replica) != wanted {
         return Err("stale placement map".into());
     }

@@ -70,18 +70,21 @@ async fn require(node: &LocalNode, version: u32) -> Result<(), ErrorReply> {
 
 /// Commits a version that all nodes in `asked` support. Fails if the node set has since changed.
 pub async fn raise(node: &LocalNode, asked: &Placement, version: u32) -> Result<(), ErrorReply> {
-    let change = |present: &mut u32, _: &mut Vec<WriteOp>, reads: &mut Vec<Read>| {
+    let change = |present: &mut u32,
+                  _: &mut Vec<WriteOp>,
+                  values: &system::SystemValues,
+                  reads: &mut Vec<Read>| {
         if *present >= version {
             return Ok(false);
         }
-        if system::read::<Placement>(node, PLACEMENT_KEY, reads)?.nodes != asked.nodes {
+        if values.read::<Placement>(PLACEMENT_KEY, reads)?.nodes != asked.nodes {
             let reason = "cluster membership changed during the version check".into();
             return Err(ErrorReply::Unavailable { reason });
         }
         *present = version;
         Ok(true)
     };
-    system::update_reading(node, PROTOCOL_KEY, change).await.map(drop)
+    system::update_reading(node, PROTOCOL_KEY, &[PLACEMENT_KEY], change).await.map(drop)
 }
 
 async fn check_peer_version(

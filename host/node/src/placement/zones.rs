@@ -27,7 +27,7 @@ pub async fn announce_zone(node: &LocalNode, zone: &Name) {
     {
         sleep(RECONCILE_INTERVAL).await;
     }
-    reload_map(node);
+    reload_map(node).await;
 }
 
 /// Plans moves to `alive` nodes for the shards that have too many replicas in one zone.

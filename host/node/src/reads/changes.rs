@@ -54,7 +54,7 @@ pub async fn changes(
     let until = Instant::now() + Duration::from_millis(wait_ms.into());
     let mut after = begin(&replica, &request).await?;
     loop {
-        let page = match page(&replica, after, &request) {
+        let page = match page(&replica, after, &request).await {
             // The oldest change sets were compacted in the meantime.
             Err(ErrorReply::Compacted { horizon: Some(horizon) })
                 if request.from == ChangesFrom::Start =>
@@ -122,8 +122,8 @@ async fn begin(replica: &Replica, request: &ChangesRequest) -> Result<Revision, 
             return Err(ErrorReply::Invalid { reason: "the timestamp is in the future".into() });
         }
         ChangesFrom::Time(time) => {
-            let found = replica.reader.revision_at(time).map_err(failed)?;
-            found.map_err(compacted)?
+            let found = replica.reader.offload(move |reader| reader.revision_at(time)).await;
+            found.map_err(failed)?.map_err(compacted)?
         }
     };
     if after > revision() {
@@ -140,21 +140,21 @@ async fn begin(replica: &Replica, request: &ChangesRequest) -> Result<Revision, 
 }
 
 /// Reads one page with the requested number of change sets, up to the byte limit.
-fn page(
+async fn page(
     replica: &Replica,
     after: Revision,
     request: &ChangesRequest,
 ) -> Result<ChangesPage, ErrorReply> {
     let bytes_max = (request.bytes as usize).min(CHANGES_PAGE_BYTES);
-    let mut sets = vec![];
+    let request = request.clone();
     let mut bytes = 0;
     let mut read = 0;
-    let mut take = |set: &ChangeSet| {
+    let take = move |sets: &mut Vec<ChangeSet>, set: &ChangeSet| {
         if read > CHANGES_READ_BYTES {
             return false;
         }
         read += set.bytes();
-        let Some(wanted) = wanted(set, request) else { return true };
+        let Some(wanted) = wanted(set, &request) else { return true };
         bytes += wanted.bytes();
         if bytes > bytes_max && !sets.is_empty() {
             return false;
@@ -162,8 +162,8 @@ fn page(
         sets.push(wanted);
         true
     };
-    let found = replica.reader.changes(after, &mut take).map_err(failed)?;
-    let found = found.map_err(compacted)?;
+    let found = replica.reader.fold_changes(after, vec![], take).await.map_err(failed)?;
+    let (sets, found) = found.map_err(compacted)?;
     // The replica may have failed while the client was waiting.
     replica.unless_failed(Ok(()))?;
     let through = found.through;

@@ -32,6 +32,7 @@ pub async fn get_batch(
     let replica = local_replica(node, shard)?;
     replica.ready(consistency).await?;
     let needs_resident = gets.iter().flat_map(|get| &get.reads).any(needs_tombstones);
+    let keys = Vec::from_iter(gets.iter().flat_map(|get| &get.keys).take(TXN_OPS_MAX).cloned());
     let read = move |view: &dyn View, resident: &Resident, header: Header| {
         let mut results = Vec::with_capacity(gets.len());
         let mut bytes = 0;
@@ -58,7 +59,7 @@ pub async fn get_batch(
         }
         Ok(Ok(results))
     };
-    read_unlocked(node, &replica, needs_resident, read).await
+    read_unlocked(node, &replica, &keys, needs_resident, read).await
 }
 
 /// Reads the keys of one get, and adds their size to `bytes`.
@@ -89,7 +90,7 @@ pub async fn scan(
 ) -> Result<Validated<Page>, ErrorReply> {
     let replica = local_replica(node, request.shard)?;
     if let Some(view) = request.view {
-        return scan_view(&replica, view, &request).map(Ok);
+        return scan_view(&replica, view, request).await.map(Ok);
     }
     replica.ready(request.consistency).await?;
     let reads = std::mem::take(&mut request.reads);
@@ -97,7 +98,7 @@ pub async fn scan(
     // A stale read may miss transactions that commit after it begins. It ignores their locks, so
     // that continuous writers cannot starve it.
     let is_strict = request.consistency == Consistency::Linearizable || !reads.is_empty();
-    if !is_strict && replica.reader.read_cached(|_, it| Ok(it.prepared > 0)).map_err(failed)? {
+    if !is_strict && replica.reader.status().header.prepared > 0 {
         wait_for_writers(node, &replica, &range).await?;
     }
     let locked = move |locks: &Locks| locks.writer_in(&range).filter(|_| is_strict);
@@ -106,13 +107,18 @@ pub async fn scan(
 }
 
 /// Reads a page of an open view.
-fn scan_view(replica: &Replica, view: ViewId, request: &ScanRequest) -> Result<Page, ErrorReply> {
+async fn scan_view(
+    replica: &Replica,
+    view: ViewId,
+    request: ScanRequest,
+) -> Result<Page, ErrorReply> {
     if !request.reads.is_empty() {
         let reason = "a snapshot read cannot have preconditions".into();
         return Err(ErrorReply::Invalid { reason });
     }
     let view = replica.views.find(view).ok_or(ErrorReply::ViewLost)?;
-    view.read(|view, header| page(view, header, request)).map_err(failed)
+    let read = move |_: &_| view.read(|view, header| page(view, header, &request));
+    replica.reader.offload(read).await.map_err(failed)
 }
 
 /// Reads one page with the requested number of entries, up to the entry and byte limits.

@@ -67,7 +67,7 @@ impl Snapshot {
         let Self { time, is_historical, .. } = *self;
         if !is_historical
             && let Ok(replica) = local_replica(node, shard)
-            && let Some(fetched) = read_unchanged(&replica, time, &fetch)?
+            && let Some(fetched) = read_unchanged(&replica, time, &fetch).await?
         {
             return Ok(fetched);
         }
@@ -99,7 +99,7 @@ pub async fn run_snapshot_step(
         replica.follow(time.after(1), Duration::MAX);
     }
     wait_until_applied(node, replica, &range, time).await?;
-    if !is_historical && let Some(fetched) = read_unchanged(replica, time, &fetch)? {
+    if !is_historical && let Some(fetched) = read_unchanged(replica, time, &fetch).await? {
         return Ok(SnapshotReply::Read(fetched));
     }
     let is_wanted = move |key: &Key| match &keys {
@@ -107,21 +107,22 @@ pub async fn run_snapshot_step(
         None => range.contains(key.as_bytes()),
     };
     let view = undo(replica, is_wanted, At::Time(time)).await?;
-    view.read(|view, header| fetch.read(view, header)).map(SnapshotReply::Read).map_err(failed)
+    let read = replica.reader.offload(move |_| view.read(|view, header| fetch.read(view, header)));
+    read.await.map(SnapshotReply::Read).map_err(failed)
 }
 
 /// Reads a replica's current state if that is exactly its state at `time`.
-fn read_unchanged(
+async fn read_unchanged(
     replica: &Replica,
     time: Timestamp,
     fetch: &Fetch,
 ) -> Result<Option<Fetched>, ErrorReply> {
-    let fetched = replica.reader.read_cached(|view, header| {
+    let fetched = replica.fetch(fetch, move |fetch, view, header| {
         let is_free = header.prepared == 0 || is_injected(Bug::SnapshotIgnoresLocks);
         let is_exact = is_free && (header.committed..header.clock).contains(&time);
         is_exact.then(|| fetch.read(view, header)).transpose()
     });
-    fetched.map_err(failed)
+    fetched.await.map_err(failed)
 }
 
 /// Returns the range from the lowest of the keys to the highest.

@@ -10,6 +10,7 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
 use aspen_core::entry::Outcome;
 use aspen_core::ids::TxnId;
+use aspen_core::key::Key;
 use aspen_core::state::{Header, Resident};
 use aspen_core::transaction::{Expectation, Read};
 use aspen_core::two_phase::Locks;
@@ -34,32 +35,24 @@ pub async fn read_validated<T: Send + 'static>(
     let read = move |view: &dyn View, resident: &Resident, header: Header| {
         try_read((view, resident, header), &reads, &locked, || read(view, header))
     };
-    read_unlocked(node, replica, needs_resident, read).await
+    read_unlocked(node, replica, &[], needs_resident, read).await
 }
 
 /// A result, or the cross-shard transaction that blocks it.
 type Unlocked<T> = Result<T, TxnId>;
 
 /// Runs `read` until no lock blocks it. `read` receives the actual memory-resident state if
-/// `needs_resident` is true, and only the locks otherwise.
+/// `needs_resident` is true, and only the locks otherwise. `keys` are prefetched.
 pub async fn read_unlocked<T: Send + 'static>(
     node: &LocalNode,
     replica: &Replica,
+    keys: &[Key],
     needs_resident: bool,
     read: impl Fn(&dyn View, &Resident, Header) -> Result<Unlocked<T>, HostError>
     + Send
     + Sync
     + 'static,
 ) -> Result<T, ErrorReply> {
-    if !needs_resident {
-        let response = replica.reader.read_cached(|view, header| match header.prepared {
-            0 => read(view, &Resident::default(), header).map(Result::ok),
-            _ => Ok(None),
-        });
-        if let Some(response) = response.map_err(failed)? {
-            return Ok(response);
-        }
-    }
     let mut waiter = Waiter::for_read(node, replica);
     let read = Arc::new(read);
     loop {
@@ -68,9 +61,12 @@ pub async fn read_unlocked<T: Send + 'static>(
             // Only the apply worker has the tombstones.
             replica.reader.inspect(move |view, all, header| read(view, all, header)).await
         } else {
-            replica.reader.read_with_locks(|view, locks, header| {
-                read(view, &Resident { locks: locks.snapshot(), ..Resident::default() }, header)
-            })
+            replica
+                .reader
+                .fetch_with_locks(keys, move |view, locks, header| {
+                    read(view, &Resident { locks: locks.snapshot(), ..Resident::default() }, header)
+                })
+                .await
         };
         match response.map_err(failed)? {
             Ok(response) => return Ok(response),

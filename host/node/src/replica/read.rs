@@ -8,7 +8,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::cross_shard::Fetch;
 use aspen_core::ids::NodeId;
+use aspen_core::state::Header;
+use aspen_core::view::{HostError, View};
 use aspen_protocol::Consistency;
 use aspen_store::{LogId, TypeConfig, Vote};
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -45,6 +48,21 @@ impl Replica {
             ) => Err(ReplicaError::TooOld { max_age_ms }),
             (ready, _) => ready,
         })
+    }
+
+    /// Serves `fetch` from the current state with `read`, which may run twice. Keys that are not
+    /// in memory are read concurrently.
+    pub async fn fetch<R: Send + 'static>(
+        &self,
+        fetch: &Fetch,
+        read: impl Fn(&Fetch, &dyn View, Header) -> Result<R, HostError> + Send + Sync + 'static,
+    ) -> Result<R, HostError> {
+        let owned = fetch.clone();
+        let read = move |view: &dyn View, header: Header| read(&owned, view, header);
+        match fetch {
+            Fetch::Keys(keys) => self.reader.fetch_keys(keys, read).await,
+            Fetch::Page { .. } => self.reader.fetch(read).await,
+        }
     }
 
     /// Returns a time within the last `age_max` at which this replica was up to date.

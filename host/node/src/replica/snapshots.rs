@@ -95,14 +95,19 @@ impl Replica {
                 current
             }
         };
-        let Snapshot { meta, snapshot: file } = &snapshot;
-        let data = self.reader.snapshot_chunk(file, offset, SNAPSHOT_CHUNK_BYTES);
-        let data = data.map_err(|error| error.to_string())?;
-        let meta = meta.clone();
+        let meta = snapshot.meta.clone();
+        let file = snapshot.snapshot.clone();
         let bytes = file.bytes;
         let checksum = file.checksum;
-        if offset + (data.len() as u64) < bytes {
-            *slot = Some((Instant::now(), snapshot));
+        // If this request is canceled during the read, its retry needs the same snapshot.
+        *slot = Some((Instant::now(), snapshot));
+        let read = self
+            .reader
+            .offload(move |it| Ok(it.snapshot_chunk(&file, offset, SNAPSHOT_CHUNK_BYTES)));
+        let data = read.await.map_err(|error| error.to_string())?;
+        let data = data.map_err(|error| error.to_string())?;
+        if offset + data.len() as u64 >= bytes {
+            *slot = None;
         }
         Ok(Some(SnapshotPart { meta, bytes, checksum, data }))
     }

@@ -120,24 +120,28 @@ impl Watchers {
                 sleep(pause.saturating_duration_since(Instant::now())).await;
             }
             reader.beyond(through).await;
-            self.read(reader, through);
+            self.read(reader, through).await;
         }
     }
 
     /// Reads the change sets after `after` and wakes the affected watchers.
-    fn read(&self, reader: &StateReader, after: Revision) {
-        let (mut keys, mut bytes): (Vec<Key>, usize) = Default::default();
-        let found = reader.changes(after, &mut |set: &ChangeSet| {
+    /// Cancellation changes nothing, so the next shared reader repeats the read.
+    async fn read(&self, reader: &StateReader, after: Revision) {
+        let mut bytes = 0;
+        let take = move |keys: &mut Vec<Key>, set: &ChangeSet| {
             let has_capacity = bytes <= CHANGES_READ_BYTES;
             if has_capacity {
                 bytes += set.bytes();
                 keys.extend(set.changes.iter().map(|change| change.key.clone()));
             }
             has_capacity
-        });
+        };
         // The error can be dropped here, because each affected client encounters it again when it
         // reads its own page.
-        let through = found.ok().and_then(Result::ok).map(|found| found.through);
+        let (mut keys, through) = match reader.fold_changes(after, vec![], take).await {
+            Ok(Ok((keys, found))) => (keys, Some(found.through)),
+            _ => (vec![], None),
+        };
         let mut waiting = self.waiting();
         let count = waiting.ranges.len();
         keys.retain(|key| waiting.watched.contains(key.as_bytes()));

@@ -19,6 +19,8 @@
 //! Raft postpones a whole purge while it is sending any of those entries to a follower. At twice
 //! the total limit, the node therefore cancels such appends, and the follower gets a snapshot.
 //!
+//! Under the space alarm, logs are kept much shorter and vacuums run every few seconds.
+//!
 //! Otherwise guarantees that the total log size stays within the limit plus half the total state
 //! size. Writes can temporarily exceed either bound between checks or during a snapshot. Once a
 //! log exceeds a quarter of its state's size, building and sending a snapshot is cheaper than
@@ -29,10 +31,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::limits::{
-    LOG_CHECK_INTERVAL, LOG_KEPT_DIVISOR, LOG_OVERRUN_FACTOR, LOG_SHARED_DIVISOR, LOG_SINCE_DIVISOR,
+    ALARM_VACUUM_INTERVAL, LOG_CHECK_INTERVAL, LOG_KEPT_DIVISOR, LOG_OVERRUN_FACTOR,
+    LOG_SHARED_DIVISOR, LOG_SINCE_DIVISOR,
 };
 use crate::replica::{LogBytes, Replica};
 use crate::replication::local_node::LocalNode;
@@ -53,16 +56,21 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
         let is_overrun = all.sum::<u64>() / LOG_OVERRUN_FACTOR
             > LogBytes::all_max(&logs, bytes_max)
             && !is_injected(Bug::PinLog);
-        for (replica, cut) in replicas.iter().zip(cuts(&logs, bytes_max)) {
+        let mut cuts = cuts(&logs, bytes_max);
+        if let Some(slack) = node.space.alarm_slack() {
+            tighten(&mut cuts, &logs, slack);
+        }
+        for (replica, cut) in replicas.iter().zip(cuts) {
+            let can_flush = node.space.can_flush(replica.reader.unflushed_bytes());
             let is_needed =
                 replica.has_follower_behind_snapshot() && !is_injected(Bug::OutrunFollower);
-            replica.reader.defer_snapshots(is_needed);
+            replica.reader.defer_snapshots(is_needed || !can_flush);
             if is_needed && cut.keep > 0 {
                 continue;
             }
             // Another snapshot would move the purge ahead of the follower again.
             let awaits_follower = is_needed && !is_overrun && replica.log_bytes().kept > 0;
-            if cut.snapshot && !awaits_follower {
+            if cut.snapshot && can_flush && !awaits_follower {
                 if cut.keep == 0 {
                     replica.reader.need_snapshot(2 * LOG_CHECK_INTERVAL);
                 }
@@ -116,23 +124,42 @@ fn cuts(logs: &[LogBytes], bytes_max: u64) -> Vec<PurgePlan> {
     cuts
 }
 
+/// Limits the logs to a total of `slack` bytes since their snapshots, for the space alarm.
+fn tighten(cuts: &mut [PurgePlan], logs: &[LogBytes], slack: u64) {
+    for (cut, log) in cuts.iter_mut().zip(logs) {
+        let share = slack / logs.len() as u64;
+        cut.snapshot |= log.since_snapshot > share;
+        cut.keep = cut.keep.min(share / LOG_KEPT_DIVISOR);
+    }
+}
+
 /// Vacuums each replica's state at the given interval until the node is dropped.
 ///
 /// Guarantees that only one replica is vacuumed at a time, to leave disk bandwidth for clients, and
 /// that vacuuming yields to that replica's writes (`aspen-store`). A snapshot is also replaced if
 /// the state has shrunk substantially.
 pub async fn vacuum_states(node: Weak<LocalNode>, every: Duration) {
+    let mut last = Instant::now();
     loop {
-        sleep(every).await;
+        sleep(every.min(ALARM_VACUUM_INTERVAL)).await;
         let Some(node) = node.upgrade() else { return };
+        let space = node.space.clone();
+        if last.elapsed() < every && !space.status().is_alarmed {
+            continue;
+        }
         let replicas: Vec<Arc<Replica>> = node.replicas().collect();
         drop(node);
         for replica in replicas {
+            if !space.can_flush(replica.reader.unflushed_bytes()) {
+                continue;
+            }
             replica.reader.vacuum().await;
-            if replica.reader.has_outgrown_snapshot() {
+            let status = replica.reader.status();
+            if status.snapshot < status.applied && replica.reader.has_outgrown_snapshot() {
                 replica.begin_snapshot().await;
             }
         }
+        last = Instant::now();
     }
 }
 

@@ -13,6 +13,7 @@ use aspen_core::placement::ShardRouter;
 use aspen_core::sync::RwLock;
 use aspen_functions::WasmFunctions;
 use aspen_protocol::ReplicaStatus;
+use aspen_store::is_disk_full;
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
@@ -20,6 +21,7 @@ use tokio::time::timeout;
 use crate::peer::{LeaderReply, LeaderRequest, Members, Membership, NetworkTiming, PlacementMap};
 use crate::replica::{NodeClock, Replica};
 use crate::replication::opener::ReplicaOpener;
+use crate::replication::space::NodeSpace;
 use crate::replication::tasks::NodeTasks;
 
 /// Handles a request to a shard's leader locally, when the sending node is itself the leader. The
@@ -37,6 +39,7 @@ pub struct LocalNode {
     map: watch::Sender<Arc<PlacementMap>>,
     /// Held from reading a stored map until it is adopted, so that the epoch never decreases.
     pub reloading_map: aspen_core::sync::Mutex<()>,
+    pub space: Arc<NodeSpace>,
     leader_server: LeaderServer,
     leaving: AtomicBool,
     stopping: AtomicBool,
@@ -51,6 +54,7 @@ impl LocalNode {
             slots: shards.map(|shard| (shard, ReplicaSlot::default())).collect(),
             map: watch::Sender::default(),
             reloading_map: Default::default(),
+            space: Arc::default(),
             leader_server,
             leaving: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
@@ -179,6 +183,13 @@ impl LocalNode {
         // The caller inspects the map even after a timeout.
         let _ = timeout(limit, changes.wait_for(|map| map.epoch >= epoch)).await;
         self.map()
+    }
+
+    /// Returns the disk error that stopped the log or a replica, if any.
+    pub fn disk_failure(&self) -> Option<String> {
+        let failed = self.replicas().filter_map(|replica| replica.reader.failed());
+        let mut full = failed.filter(|reason| is_disk_full(reason));
+        self.opener().log.failed().or_else(|| full.next())
     }
 
     /// Returns the replica opener.

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
 use aspen_functions::WasmFunctions;
-use aspen_store::{ApplyObserver, Log, RecordCache, Runtime, StateConfig, StateMachine};
+use aspen_store::{
+    ApplyObserver, Log, MemoryBudget, Runtime, StateConfig, StateMachine, StateReader,
+};
 use openraft::Config;
 use openraft::async_runtime::AsyncRuntime;
 use snafu::ResultExt;
@@ -17,6 +19,7 @@ use tokio::sync::Semaphore;
 
 use crate::config::directory::{Identity, shard_directory};
 use crate::error::{NodeError, RaftSnafu};
+use crate::limits::REPLAY_REPORT_INTERVAL;
 use crate::peer::{MemberTransport, NetworkTiming, RaftNetwork, ShardNetwork};
 use crate::replica::{NodeClock, Replica, ShardClock};
 use crate::replication::events::log_events;
@@ -32,7 +35,7 @@ pub struct ReplicaOpener {
     /// The directory that holds each shard's state.
     pub states: PathBuf,
     pub log: Log,
-    pub cache: RecordCache,
+    pub memory: MemoryBudget,
     /// The total log size limit for all shards, in addition to the allowance for state size.
     pub log_bytes_max: u64,
     pub raft: Arc<Config>,
@@ -44,7 +47,7 @@ pub struct ReplicaOpener {
     pub clock: Arc<NodeClock>,
     /// Limits the number of replicas being opened concurrently to
     /// [`CONCURRENT_OPENS_MAX`](crate::limits::CONCURRENT_OPENS_MAX).
-    pub open_permits: Semaphore,
+    pub open_permits: Arc<Semaphore>,
 }
 
 impl ReplicaOpener {
@@ -72,7 +75,23 @@ impl ReplicaOpener {
 
     /// Opens the state of a shard and joins the Raft group.
     pub async fn open(&self, shard: ShardId) -> Result<Replica, NodeError> {
+        let mut reader = None;
+        let opened = self.open_once(shard, &mut reader).await;
+        // Replaying the log may be the first thing that reads a corrupt page.
+        let Some(reader) = reader.filter(|it| opened.is_err() && it.is_corrupt()) else {
+            return opened;
+        };
+        reader.closed().await;
+        self.open_once(shard, &mut None).await
+    }
+
+    async fn open_once(
+        &self,
+        shard: ShardId,
+        state_reader: &mut Option<StateReader>,
+    ) -> Result<Replica, NodeError> {
         let mut log = self.log.shard(shard);
+        log.limit_cache(self.memory.clone());
         let state = StateConfig {
             dir: self.dir(shard),
             shard,
@@ -83,17 +102,20 @@ impl ReplicaOpener {
             },
             identity: self.identity.store(),
             purged: log.purged(),
-            cache: self.cache.clone(),
+            memory: self.memory.clone(),
         };
         let functions = self.functions.clone();
         let throttle = self.log.throttle();
-        let permit = self.open_permits.acquire().await.expect("the semaphore is never closed");
-        // Opening the state may copy a whole snapshot.
-        let opened =
-            Runtime::spawn_blocking(move || StateMachine::open(state, functions, throttle)).await;
-        drop(permit);
+        let permit = self.open_permits.clone().acquire_owned().await;
+        // Opening the state may copy a whole snapshot, and continues if this future is dropped.
+        let opened = Runtime::spawn_blocking(move || {
+            (StateMachine::open(state, functions, throttle), permit)
+        })
+        .await;
+        let opened = opened.map(|(opened, _permit)| opened);
         let (mut machine, reader) =
             opened.boxed().context(RaftSnafu { what: "panic while opening the state" })??;
+        *state_reader = Some(reader.clone());
         if shard != ShardId::SYSTEM {
             reader.observe(self.on_applied.clone());
         }
@@ -113,7 +135,8 @@ impl ReplicaOpener {
         let (network, metrics) = RaftNetwork::new(net.clone(), log.clone(), reader.clone());
         let log_floor = network.log_floor.clone();
         let made = openraft::Raft::new(id, self.raft.clone(), network, log, machine);
-        let made = self.timing.scale().scope(made);
+        let last = self.log.shard(shard).last().map_or(0, |it| it.index);
+        let made = with_progress(&reader, last, self.timing.scale().scope(made));
         let raft = made.await.boxed().context(RaftSnafu { what: "cannot start Raft" })?;
         log_events(shard, &raft);
         metrics.get_or_init(|| raft.metrics());
@@ -121,5 +144,18 @@ impl ReplicaOpener {
         let log = self.log.shard(shard);
         let clock = ShardClock::new(self.clock.clone());
         Ok(Replica::new(shard, raft, reader, log, log_floor, net, clock))
+    }
+}
+
+/// Logs how far `replay` has come toward entry `last`, until it completes.
+async fn with_progress<T>(reader: &StateReader, last: u64, replay: impl Future<Output = T>) -> T {
+    let first = reader.applied();
+    let mut replay = Box::pin(replay);
+    loop {
+        if let Ok(done) = tokio::time::timeout(REPLAY_REPORT_INTERVAL, &mut replay).await {
+            return done;
+        }
+        let [done, all] = [reader.applied(), last].map(|index| index.saturating_sub(first));
+        tracing::info!("{} is replaying its log: {done} of {all} entries", reader.shard());
     }
 }

@@ -37,6 +37,7 @@ pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
         let mut changes = node.map_changes();
         let net = node.opener().net(ShardId::SYSTEM);
         let peers = peers(&node);
+        let space = node.space.clone();
         let is_member = node.map().placement.nodes.contains_key(&node.id());
         drop(node);
         net.timing.update(|known| known.peers.retain(|id, _| peers.contains_key(id)));
@@ -44,7 +45,19 @@ pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
             let peer = net.peer(&address);
             let previous = net.timing.round_trip_to(id);
             let previous = previous.unwrap_or_default();
-            running.push(async move { (id, measure(previous, || peer.ping()).await) });
+            let space = space.clone();
+            running.push(async move {
+                let ping = || async {
+                    let (needed, is_alarmed) = peer.ping().await?;
+                    space.report(id, is_alarmed);
+                    Some(needed)
+                };
+                let measured = measure(previous, ping).await;
+                if measured.is_none() {
+                    space.report(id, false);
+                }
+                (id, measured)
+            });
         }
         let mut next_round = Box::pin(timeout(heartbeat * PING_HEARTBEATS, changes.changed()));
         loop {
@@ -114,7 +127,7 @@ pub async fn replicate_round_trip(node: Weak<LocalNode>, heartbeat: Duration) {
             // The next round retries a failed update.
             let _ = system::update(&node, ROUND_TRIP_KEY, change).await;
         }
-        if let Ok(Some(stored)) = system::stored(&node, ROUND_TRIP_KEY) {
+        if let Ok(Some(stored)) = system::stored(&node, ROUND_TRIP_KEY).await {
             node.timing().update(|known| known.replicated = stored.value);
         }
         drop(node);

@@ -8,6 +8,7 @@
 //! Guarantees that an acknowledged change is committed. Out of scope: the values themselves
 //! (`placement`, `access`).
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use aspen_core::codec::{decode, encode};
@@ -15,7 +16,7 @@ use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ShardId, Version};
 use aspen_core::key::{Key, Value};
 use aspen_core::transaction::{Expectation, Read, Transact, WriteOp};
-use aspen_core::view::HostError;
+use aspen_core::view::{HostError, Record};
 use aspen_protocol::{Consistency, ErrorReply};
 use openraft::async_runtime::WatchReceiver;
 use serde::Serialize;
@@ -34,23 +35,60 @@ pub struct SystemValue<T> {
     pub value: T,
 }
 
+/// Several values as of one revision.
+pub struct SystemValues(BTreeMap<Key, Option<Record>>);
+
+impl SystemValues {
+    /// Reads from the local system group replica. Returns `None` if there is no replica yet.
+    pub async fn fetch(node: &LocalNode, names: &[&str]) -> Result<Option<Self>, HostError> {
+        let Some(system) = node.replica(ShardId::SYSTEM) else { return Ok(None) };
+        let keys = Vec::from_iter(names.iter().copied().map(key_of));
+        let values = system.reader.fetch(move |view, _| {
+            let mut records = BTreeMap::new();
+            for key in &keys {
+                records.insert(key.clone(), view.get(key)?);
+            }
+            Ok(Self(records))
+        });
+        values.await.map(Some)
+    }
+
+    /// Decodes a value, which must be among those that were fetched.
+    pub fn get<T: Default + DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<SystemValue<T>, HostError> {
+        let Some(record) = &self.0[&key_of(name)] else {
+            return Ok(SystemValue { epoch: 0, value: T::default() });
+        };
+        let value = decode(record.value.as_bytes());
+        let value = value.map_err(|error| HostError::new("reading a system group value", error))?;
+        Ok(SystemValue { epoch: record.version.get(), value })
+    }
+
+    /// Like [`Self::get`], but adds the value to the read set `reads`.
+    pub fn read<T: Default + DeserializeOwned>(
+        &self,
+        name: &str,
+        reads: &mut Vec<Read>,
+    ) -> Result<T, ErrorReply> {
+        let found = self.get::<T>(name).map_err(|_| unresponsive())?;
+        reads.push(unchanged(name, found.epoch));
+        Ok(found.value)
+    }
+}
+
 /// Returns the system group key under which the named value is stored.
 pub fn key_of(name: &str) -> Key {
     Key::try_from(name).expect("system keys are within the size limit")
 }
 
 /// Reads a value from the local system group replica. Returns `None` if there is no replica yet.
-pub fn stored<T: Default + DeserializeOwned>(
+pub async fn stored<T: Default + DeserializeOwned>(
     node: &LocalNode,
     name: &str,
 ) -> Result<Option<SystemValue<T>>, HostError> {
-    let Some(system) = node.replica(ShardId::SYSTEM) else { return Ok(None) };
-    let Some(record) = system.reader.read(|view, _| view.get(&key_of(name)))? else {
-        return Ok(Some(SystemValue { epoch: 0, value: T::default() }));
-    };
-    let value = decode(record.value.as_bytes());
-    let value = value.map_err(|error| HostError::new("reading a system group value", error))?;
-    Ok(Some(SystemValue { epoch: record.version.get(), value }))
+    SystemValues::fetch(node, &[name]).await?.map(|values| values.get(name)).transpose()
 }
 
 /// Returns the local system group replica once it has applied every acknowledged change.
@@ -66,7 +104,7 @@ pub async fn latest<T: Default + DeserializeOwned>(
     name: &str,
 ) -> Result<SystemValue<T>, ErrorReply> {
     caught_up(node).await?;
-    stored(node, name).ok().flatten().ok_or_else(unresponsive)
+    stored(node, name).await.ok().flatten().ok_or_else(unresponsive)
 }
 
 /// Returns the error for an unavailable system group.
@@ -75,7 +113,10 @@ pub fn unresponsive() -> ErrorReply {
 }
 
 /// Calls `on_change` whenever the system group's state may have changed, until the node is dropped.
-pub async fn follow(node: Weak<LocalNode>, on_change: impl Fn(&LocalNode)) {
+pub async fn follow<F: Future<Output = ()>>(
+    node: Weak<LocalNode>,
+    on_change: impl Fn(Arc<LocalNode>) -> F,
+) {
     loop {
         let Some(now) = node.upgrade() else { return };
         let Some(system) = now.replica(ShardId::SYSTEM) else {
@@ -90,10 +131,11 @@ pub async fn follow(node: Weak<LocalNode>, on_change: impl Fn(&LocalNode)) {
             // Mark the current value as seen, so that any later change triggers a wakeup.
             drop(metrics.borrow_watched());
             let Some(now) = node.upgrade() else { return };
-            on_change(&now);
-            drop(now);
+            on_change(now).await;
             if metrics.changed().await.is_err() {
-                return;
+                // A repair closes the replica and opens a new one.
+                sleep(MAP_RETRY).await;
+                break;
             }
         }
     }
@@ -115,15 +157,21 @@ pub async fn update_with<T: Default + Clone + Serialize + DeserializeOwned>(
     name: &str,
     change: impl Fn(&mut T, &mut Vec<WriteOp>) -> Result<bool, ErrorReply>,
 ) -> Result<SystemValue<T>, ErrorReply> {
-    update_reading(node, name, |value, writes, _| change(value, writes)).await
+    update_reading(node, name, &[], |value, writes, _, _| change(value, writes)).await
 }
 
-/// Like [`update_with`], but `change` may fetch other values with [`read`]. The commit succeeds
-/// only if those values are also unchanged.
+/// Like [`update_with`], but `change` also gets the values named in `others`. The commit succeeds
+/// only if those that it passes through [`SystemValues::read`] are also unchanged.
 pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
     node: &LocalNode,
     name: &str,
-    change: impl Fn(&mut T, &mut Vec<WriteOp>, &mut Vec<Read>) -> Result<bool, ErrorReply>,
+    others: &[&str],
+    change: impl Fn(
+        &mut T,
+        &mut Vec<WriteOp>,
+        &SystemValues,
+        &mut Vec<Read>,
+    ) -> Result<bool, ErrorReply>,
 ) -> Result<SystemValue<T>, ErrorReply> {
     let until = Instant::now() + MAP_WAIT;
     let mut newest = 0;
@@ -132,11 +180,12 @@ pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
     let failed =
         |error, has_proposed| if has_proposed { ErrorReply::OutcomeUnknown } else { error };
     loop {
-        if let Some(SystemValue { epoch, value }) = stored_since::<T>(node, name, newest).await {
+        let found = stored_since::<T>(node, name, others, newest).await;
+        if let Some((SystemValue { epoch, value }, values)) = found {
             let mut next = value.clone();
             let mut writes = vec![];
             let mut reads = vec![unchanged(name, epoch)];
-            let is_changed = change(&mut next, &mut writes, &mut reads);
+            let is_changed = change(&mut next, &mut writes, &values, &mut reads);
             if !is_changed.map_err(|error| failed(error, has_proposed))? {
                 return Ok(SystemValue { epoch, value });
             }
@@ -164,28 +213,21 @@ pub async fn update_reading<T: Default + Clone + Serialize + DeserializeOwned>(
     }
 }
 
-/// Reads a value locally and adds it to the read set `reads`.
-pub fn read<T: Default + DeserializeOwned>(
-    node: &LocalNode,
-    name: &str,
-    reads: &mut Vec<Read>,
-) -> Result<T, ErrorReply> {
-    let found = stored::<T>(node, name).ok().flatten().ok_or_else(unresponsive)?;
-    reads.push(unchanged(name, found.epoch));
-    Ok(found.value)
-}
-
-/// Waits briefly for a value to reach `epoch`. Returns the current value even if the wait times
-/// out.
+/// Waits briefly for a value to reach `epoch`. Returns the current value and `others`, even if the
+/// wait times out.
 async fn stored_since<T: Default + DeserializeOwned>(
     node: &LocalNode,
     name: &str,
+    others: &[&str],
     epoch: u64,
-) -> Option<SystemValue<T>> {
+) -> Option<(SystemValue<T>, SystemValues)> {
     let until = Instant::now() + MAP_RETRY;
+    let mut names = vec![name];
+    names.extend_from_slice(others);
     loop {
-        let found = stored::<T>(node, name).ok().flatten();
-        if found.as_ref().is_some_and(|found| found.epoch >= epoch) || Instant::now() >= until {
+        let values = SystemValues::fetch(node, &names).await.ok().flatten();
+        let found = values.and_then(|values| Some((values.get::<T>(name).ok()?, values)));
+        if found.as_ref().is_some_and(|found| found.0.epoch >= epoch) || Instant::now() >= until {
             return found;
         }
         sleep(POLL_INTERVAL).await;

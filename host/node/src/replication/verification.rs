@@ -81,7 +81,11 @@ pub async fn check_digests(node: Weak<LocalNode>, every: Duration) {
                 continue;
             }
             let mut check = idle_checks.remove(&replica.id).unwrap_or_default();
-            if replica.reader.failed().is_some() || check.is_settled(&replica) {
+            // A repair replaces the state that the check has seen.
+            if replica.reader.failed().is_some() {
+                continue;
+            }
+            if check.is_settled(&replica) {
                 idle_checks.insert(replica.id, check);
                 continue;
             }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use aspen_client::ConsumerProgress;
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_node::WAITS_FOR_SNAPSHOT;
-use aspen_protocol::ReplicaStatus;
+use aspen_protocol::{ReplicaStatus, SpaceStatus};
 use aspen_store::is_disk_full;
 
 use super::diagnosis::{Diagnosis, names};
@@ -32,6 +32,9 @@ const AHEAD_MS_MAX: u64 = 60_000;
 /// Maximum consumer lag in milliseconds. This is one twelfth of the default change log retention.
 const CONSUMER_LAG_MS_MAX: u64 = 300_000;
 
+/// Free disk space is reported as low below this multiple of the node's reserve.
+const LOW_SPACE_FACTOR: u64 = 2;
+
 /// A single health check.
 #[derive(Debug)]
 pub struct Check {
@@ -42,9 +45,10 @@ pub struct Check {
 }
 
 /// All checks.
-pub const CHECKS: [Check; 14] = [
+pub const CHECKS: [Check; 15] = [
     Check { name: "quorum", find: quorum },
     Check { name: "replica_failed", find: replica_failed },
+    Check { name: "disk_space", find: disk_space },
     Check { name: "node_down", find: node_down },
     Check { name: "replica_reverted", find: replica_reverted },
     Check { name: "replica_stalled", find: replica_stalled },
@@ -129,6 +133,22 @@ fn replica_failed(diagnosis: &Diagnosis<'_>) -> Vec<String> {
             format!("{shards} FAILED on {node}: {reason}: {remedy}")
         },
     )
+}
+
+fn disk_space(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let line = |node: NodeId, SpaceStatus { free, reserve, is_alarmed, .. }: SpaceStatus| {
+        let effect = if is_alarmed { "are refused" } else { "will soon be refused" };
+        (is_alarmed || free < LOW_SPACE_FACTOR * reserve).then(|| {
+            format!(
+                "{node} has {} MiB of free disk space and needs well over {} MiB, so writes that \
+                 add data {effect}: free up disk space on {node}, or reduce \
+                 `aspen cluster retention` and then delete data",
+                free >> 20,
+                reserve >> 20
+            )
+        })
+    };
+    diagnosis.nodes.iter().filter_map(|it| line(it.node, *it.space)).collect()
 }
 
 fn node_down(diagnosis: &Diagnosis<'_>) -> Vec<String> {
@@ -375,6 +395,7 @@ mod tests {
         starts(of_nodes(lag), "replica_lag: n2 is up to 20001 entries behind on s0");
         starts(of_nodes(|nodes| nodes[0].shards[0].time_ahead_ms = 61_000), "shard_clock: ");
         starts(of_nodes(|nodes| nodes[2].clock_ahead_ms = -5_500), "node_clock: the clock on n3");
+        starts(of_nodes(|nodes| nodes[2].space.reserve = 1), "disk_space: n3");
         starts(of_nodes(|nodes| nodes[2].is_log_full = true), "log_size: n3");
         starts(of_nodes(|nodes| nodes[2].paths.relay_error = Some("down".into())), "relay: n3");
         let learner =

@@ -20,9 +20,9 @@ use openraft::storage::EntryResponder;
 use super::entry::apply_entry;
 use super::worker::ApplyWorker;
 use crate::buffer::BufferedState;
-use crate::error::chain;
 use crate::limits::APPLY_BATCH_ENTRIES_MAX;
 use crate::replica::{CallOrigin, CallRecorder};
+use crate::state::to_io_error;
 use crate::types::{EncodedOutcomes, LogId, RaftEntry, TypeConfig, weight};
 
 impl ApplyWorker {
@@ -42,7 +42,7 @@ impl ApplyWorker {
         let path = self.shared.live.lock().file.path.clone();
         let at = log_id.map_or(0, |log_id| log_id.index);
         let path = path.display();
-        io::Error::other(format!("{shard} entry {at}, state {path}: {}", chain(fault)))
+        to_io_error(&format!("{shard} entry {at}, state {path}: "), fault)
     }
 
     /// Applies the next entries as one batch.

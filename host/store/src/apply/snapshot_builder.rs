@@ -18,6 +18,7 @@ use crate::error::StoreError;
 use crate::replica::{ApplyRequest, Shared};
 use crate::runtime::Runtime;
 use crate::snapshot::{Snapshot, SnapshotFile};
+use crate::space::SpaceClaim;
 use crate::state;
 use crate::types::TypeConfig;
 
@@ -27,6 +28,7 @@ pub struct SnapshotBuilder {
     /// True if Raft is blocked waiting for this snapshot. Otherwise, building the snapshot is
     /// throttled.
     pub(super) is_awaited: bool,
+    pub(super) _claim: Option<SpaceClaim>,
 }
 
 impl SnapshotBuilder {
@@ -48,7 +50,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         handle.request(|done| ApplyRequest::Flush { done }).await??;
         let copy = |shared: &Shared| {
             let (path, started) = (shared.live.lock().file.path.clone(), Instant::now());
-            let built = shared.snapshots.build(&path, &shared.throttle)?;
+            let built =
+                shared.snapshots.build(&path, &shared.throttle, shared.is_closing.clone())?;
             state::sync(&path, &shared.throttle)?;
             shared.snapshot_times.lock().count(started.elapsed().as_micros() as u64);
             Ok(built)
@@ -82,6 +85,12 @@ async fn on_disk(
 ) -> io::Result<Snapshot> {
     let shared = shared.clone();
     // openraft stops the group on any error, so mark the replica as failed.
-    let run = move || step(&shared).inspect_err(|error| shared.fail(error));
+    let run = move || {
+        step(&shared).inspect_err(|error| {
+            if !shared.is_closing() {
+                shared.fail(error)
+            }
+        })
+    };
     Ok(Runtime::spawn_blocking(run).await??)
 }

@@ -27,7 +27,7 @@ use crate::limits::{
     APPLY_REQUEST_BYTES_MAX, APPLY_REQUEST_ENTRIES_MAX, APPLY_REQUESTS_MAX, MEMTABLE_BYTES_MAX,
 };
 use crate::log::cost;
-use crate::memtable::RecordCache;
+use crate::memory::MemoryBudget;
 use crate::read::StateReader;
 use crate::recovery::recover;
 use crate::replica::{ApplyRequest, Shared};
@@ -55,8 +55,8 @@ pub struct StateConfig {
     /// The last purged log entry ([`crate::ShardLog::purged`]). A state whose last applied entry
     /// precedes this entry is considered lost.
     pub purged: Option<LogId>,
-    /// The node's record cache.
-    pub cache: RecordCache,
+    /// The node's memory budget.
+    pub memory: MemoryBudget,
 }
 
 /// The state machine of one shard.
@@ -82,14 +82,14 @@ impl StateMachine {
         throttle: IoThrottle,
         memtable_bytes_max: usize,
     ) -> Result<(StateMachine, StateReader), StoreError> {
-        let StateConfig { dir, shard, router, identity, purged, cache } = config;
+        let StateConfig { dir, shard, router, identity, purged, memory } = config;
         let what = "creating directory";
         std::fs::create_dir_all(&dir).context(FileSnafu { what, path: &dir })?;
         crate::files::sync_directory(&dir)?;
         let owner = Owner { identity, shard };
         let snapshots = Snapshots::open(&dir)?;
         let mut file = recover(&dir, &owner, router, purged, &snapshots, true)?;
-        let live = Arc::new(Mutex::new(LiveState::new(&file, snapshots.last(), &cache)));
+        let live = Arc::new(Mutex::new(LiveState::new(&file, snapshots.last(), &memory)));
         let state = BufferedState::new(&mut file, live.clone())?;
         let what = "starting a worker for";
         let flusher = Flusher::start(file, throttle.clone());
@@ -103,6 +103,7 @@ impl StateMachine {
             flusher,
             verifier: Verifier::default(),
             memtable_bytes_max,
+            _share: (shard != ShardId::SYSTEM).then(|| memory.add_replica()),
             flush_waiters: vec![],
             next_flush_waiters: vec![],
             vacuum_waiter: None,
@@ -171,12 +172,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// and can continue if none is built.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let shared = &self.handle.shared;
-        let is_due = force || shared.snapshot_due.take(shared.state_bytes().pages);
-        is_due.then(|| SnapshotBuilder { handle: Arc::downgrade(&self.handle), is_awaited: force })
+        let bytes = shared.state_bytes().pages;
+        if !force && !shared.snapshot_due.take(bytes) {
+            return None;
+        }
+        // A snapshot that does not fit is deferred, because a failure would stop the replica.
+        let claim = shared.throttle.space().claim(&shared.dir, bytes);
+        let can_start = force || claim.is_some();
+        let handle = Arc::downgrade(&self.handle);
+        can_start.then_some(SnapshotBuilder { handle, is_awaited: force, _claim: claim })
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder { handle: Arc::downgrade(&self.handle), is_awaited: true }
+        SnapshotBuilder { handle: Arc::downgrade(&self.handle), is_awaited: true, _claim: None }
     }
 
     async fn install_snapshot(

@@ -7,10 +7,10 @@
 //!
 //! The resident parts are those held entirely in memory, such as sessions, leases and tombstones.
 //! Guarantees that the hash covers exactly the state after the entry, read through a separate
-//! connection to bypass cached pages. A corrupt row stops the replica, as it would while applying
+//! connection to bypass cached pages. A corrupt page stops the replica, as it would while applying
 //! an entry. Copying the resident parts blocks apply for a few milliseconds, or a few hundred
 //! milliseconds with the maximum number of leases. Their rows on disk lag behind memory and are not
-//! loaded until the next startup, so only the row checksums are verified. Likewise, only the
+//! loaded until the next startup, so only the page checksums are verified. Likewise, only the
 //! checksums of the change log's blocks are verified. Out of scope: comparing hashes
 //! (`aspen-client`).
 
@@ -25,7 +25,7 @@ use crate::buffer::BufferedState;
 use crate::error::chain;
 use crate::replica::{Shared, VerificationTask};
 use crate::runtime::{Pool, Worker};
-use crate::state::{ResidentStore, read_changes};
+use crate::state::{ResidentStore, read_changes, to_io_error};
 
 /// A worker that hashes states one at a time. Started on first use.
 #[derive(Default)]
@@ -79,7 +79,7 @@ async fn work(shared: Arc<Shared>, mut woken: mpsc::Receiver<()>) {
             let Some(result) = verify(task, &shared, index).transpose() else { continue };
             let result = result.unwrap_or_else(|fault| {
                 let reason = format!("verifying: {}", chain(&fault));
-                shared.fail(&std::io::Error::other(reason.clone()));
+                shared.fail(&to_io_error("verifying: ", &fault));
                 Verification::Failed { reason }
             });
             shared.verifications.set(index, result);

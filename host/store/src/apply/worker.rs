@@ -13,16 +13,21 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use aspen_core::function::Functions;
-use aspen_core::state::State;
+use futures::executor::block_on;
 use futures::future::{Either, select};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
+use super::prefetch::missing_keys;
 use super::verifier::Verifier;
 use crate::buffer::{BufferedState, FileResult, Flusher, LiveState};
 use crate::error::{StoreError, chain};
-use crate::limits::CHANGE_SPILL_BYTES;
-use crate::replica::{ApplyRequest, Inspection, Shared};
+use crate::limits::{CHANGE_SPILL_BYTES, CHECKPOINT_BYTES, MEMTABLE_BYTES_MIN, SMALL_STATE_BYTES};
+use crate::memory::ReplicaShare;
+use crate::memtable::Memtable;
+use crate::replica::{ApplyRequest, Inspection, Shared, prefetch};
+use crate::runtime::using_disk;
 use crate::snapshot::Snapshot;
+use crate::state::to_io_error;
 use crate::sync::CompletionSender;
 use crate::{files, recovery};
 
@@ -36,6 +41,8 @@ pub struct ApplyWorker {
     pub flusher: Flusher,
     pub verifier: Verifier,
     pub memtable_bytes_max: usize,
+    /// `None` for the system group, which needs little memory.
+    pub _share: Option<ReplicaShare>,
     /// Requests waiting for the current flush.
     pub flush_waiters: Vec<CompletionSender>,
     /// Requests waiting for the next flush.
@@ -92,7 +99,13 @@ impl ApplyWorker {
                     entries.iter().map(|it| crate::types::weight(&it.0)).sum(),
                 )
                 .await;
-                let applied = self.guarded(|worker| worker.apply(entries));
+                let missing = missing_keys(&self.shared, &entries);
+                for (key, record) in prefetch(self.shared.clone(), missing).await {
+                    self.state.prefetched.insert(key, record);
+                }
+                let is_slow = self.shared.latency.is_slow();
+                let applied = self.guarded(|worker| using_disk(is_slow, || worker.apply(entries)));
+                self.state.prefetched = Memtable::default();
                 // A full memtable stalls apply, so stop throttling the flush well before the
                 // memtable fills up.
                 if self.state.unwritten_bytes() >= self.memtable_bytes_max / 2
@@ -106,7 +119,12 @@ impl ApplyWorker {
                 while self.flusher.is_running() {
                     self.wait_for_flush().await;
                 }
-                (self.guarded(|worker| Ok(worker.install(snapshot)?)), done)
+                (
+                    self.guarded(|worker| {
+                        worker.install(snapshot).map_err(|it| to_io_error("", &it))
+                    }),
+                    done,
+                )
             }
         };
         // The requester may have shut down in the meantime.
@@ -138,7 +156,8 @@ impl ApplyWorker {
         snapshots.adopt(snapshot)?;
         snapshot_due.made(snapshot_due.started());
         state.pins = snapshots.pins();
-        let next = LiveState::new(&state, snapshots.last(), &live.lock().cache);
+        let mut next = LiveState::new(&state, snapshots.last(), &self.state.memory);
+        next.latency = self.shared.latency.clone();
         self.state = BufferedState::new(&mut state, live.clone())?;
         self.state.cache = next.cache.clone();
         *live.lock() = next;
@@ -150,14 +169,15 @@ impl ApplyWorker {
         files::remove_database(&current.path)
     }
 
-    /// Flushes the remaining memtables, unless the replica has failed, and closes the state file.
+    /// Closes the state file. A large memtable or WAL is left for the next startup, because
+    /// reapplying entries is several times faster than flushing them to a large state.
     async fn finish(mut self) {
-        while self.flusher.is_running() {
-            self.wait_for_flush().await;
-        }
-        if self.shared.failed().is_none() && self.is_ahead() {
-            self.flusher.flush(self.state.flush());
-            self.wait_for_flush().await;
+        self.finish_task().await;
+        let is_quick = self.state.file_bytes <= SMALL_STATE_BYTES
+            || self.state.held_bytes() as u64 <= MEMTABLE_BYTES_MIN;
+        if self.shared.failed().is_none() && self.is_ahead() && is_quick {
+            self.flush();
+            self.finish_task().await;
         }
         let Self { shared, state, flusher, verifier, alive, .. } = self;
         shared.verifications.abort();
@@ -166,9 +186,11 @@ impl ApplyWorker {
         // the write-ahead log.
         drop(state);
         shared.close_idle();
-        let closed = flusher.stop().await.map(|file| file.close());
-        if let (Some(Ok(())), None) = (closed, &shared.live.lock().status.failed)
-            && let Err(error) = recovery::mark_closed(&shared.dir)
+        if let Some(file) = flusher.stop().await
+            && shared.failed().is_none()
+            && file.wal_bytes() <= CHECKPOINT_BYTES
+            && file.can_checkpoint()
+            && let Err(error) = file.close()
         {
             tracing::warn!("{}", chain(&error));
         }
@@ -200,12 +222,22 @@ impl ApplyWorker {
             let failed = self.shared.failed().map(io::Error::other);
             if failed.is_none() && self.is_ahead() {
                 self.flush_waiters.append(&mut self.next_flush_waiters);
-                return self.flusher.flush(self.state.flush());
+                return self.flush();
             }
             respond(&mut self.next_flush_waiters, &failed.map_or(Ok(()), Err));
         }
         self.vacuum_if_requested();
         self.spill_if_due();
+    }
+
+    fn flush(&mut self) {
+        let mut flush = self.state.flush();
+        if self.shared.latency.is_slow() && self.state.file_bytes > SMALL_STATE_BYTES {
+            let shared = self.shared.clone();
+            let read = move |keys| drop(block_on(prefetch(shared.clone(), keys)));
+            flush.read_ahead = Some(Box::new(read));
+        }
+        self.flusher.flush(flush);
     }
 
     /// Starts a spill, unless it could delay a flush that will soon be due.
@@ -244,13 +276,20 @@ impl ApplyWorker {
         self.state.applied() != self.shared.live.lock().flushed()
     }
 
-    /// Waits for the current flush to finish, preempting other work on the file.
+    /// Waits for the current flush to finish, and starts the next one if it is due.
     async fn wait_for_flush(&mut self) {
-        self.flusher.boost();
-        self.flusher.interrupt();
-        let flushed = self.flusher.finished().await;
-        self.flushed(flushed);
+        self.finish_task().await;
         self.flush_if_due();
+    }
+
+    /// Waits until the flusher is idle, preempting a vacuum.
+    async fn finish_task(&mut self) {
+        while self.flusher.is_running() {
+            self.flusher.boost();
+            self.flusher.interrupt();
+            let flushed = self.flusher.finished().await;
+            self.flushed(flushed);
+        }
     }
 
     /// Handles the result of a flush or other file operation.
@@ -284,7 +323,7 @@ impl ApplyWorker {
         self.copying = None;
         let bytes = self.flusher.bytes();
         self.shared.live.lock().bytes = bytes;
-        self.state.scale_to(bytes.pages, self.state.header().router.shards());
+        self.state.file_bytes = bytes.pages;
         if let Err(error) = &result {
             self.shared.fail(error);
         }

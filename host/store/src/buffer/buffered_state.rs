@@ -25,16 +25,14 @@ use rusqlite::Connection;
 
 use super::live_state::LiveState;
 use super::overlay::{OverlayView, find};
-use super::prefetch::Prefetcher;
-use crate::error::StoreError;
+use super::read_latency::ReadLatency;
+use crate::error::{StoreError, state_error};
 use crate::limits::{
-    ABSENT_KEYS_MAX, ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_BYTES_MAX, PREFETCH_KEYS_MIN,
-    RECORD_OVERHEAD_BYTES, STATE_PAGE_CACHE_KIB, UNFLUSHED_CALL_TIME, UNFLUSHED_CALL_TIME_PER_MIB,
-    UNFLUSHED_MEMTABLES_MAX,
+    ABSENT_KEYS_MAX, ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_BYTES_MAX, RECORD_OVERHEAD_BYTES,
+    UNFLUSHED_CALL_TIME, UNFLUSHED_CALL_TIME_PER_MIB, UNFLUSHED_MEMTABLES_MAX,
 };
-use crate::memtable::{
-    ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, memtable_budget, write_bytes,
-};
+use crate::memory::MemoryBudget;
+use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, write_bytes};
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView};
 use crate::types::{LogId, StoredMembership};
 
@@ -44,12 +42,17 @@ pub struct BufferedState {
     /// The read connection. Holds a transaction open during any batch that uses it.
     db: Connection,
     is_reading: Cell<bool>,
-    pub(crate) prefetcher: Prefetcher,
+    /// The size of that connection's page cache, or 0 if it has not been set.
+    page_cache_bytes: Cell<u64>,
+    pub memory: MemoryBudget,
+    latency: Arc<ReadLatency>,
+    /// Records of the file, for keys that were in no memtable. Valid until a flush begins.
+    pub prefetched: Memtable,
     /// Keys that this batch has not found in the file. An insert looks its key up twice: to reject
     /// a duplicate, and to assign a version.
     absent: RefCell<BTreeSet<Key>>,
     /// The size of the state file's used pages.
-    file_bytes: u64,
+    pub file_bytes: u64,
     batch: Memtable,
     /// The batch's change sets that have already been grouped into full blocks. The remaining
     /// change sets are in `open_changes`.
@@ -71,8 +74,6 @@ pub struct BufferedState {
     bytes: UnflushedBytes,
     /// The time that functions have run since the last flush began.
     call_time: Duration,
-    /// The factor by which unflushed data may exceed the memtable limit.
-    scale: usize,
 }
 
 /// The amount of data written since the last flush began.
@@ -90,13 +91,19 @@ impl BufferedState {
     /// Opens the state that `file` holds.
     pub fn new(file: &mut SqliteState, live: Arc<Mutex<LiveState>>) -> Result<Self, StoreError> {
         let cache = live.lock().cache.clone();
-        let mut state = Self {
+        let memory = live.lock().memory.clone();
+        let latency = live.lock().latency.clone();
+        let path = &file.file.path;
+        Ok(Self {
             live,
-            db: state::open_for_apply(&file.file.path)?,
+            db: state::open_read_only(path).map_err(state_error("opening", path))?,
             is_reading: Cell::default(),
-            prefetcher: Prefetcher::new(&file.file.path),
+            page_cache_bytes: Cell::default(),
+            memory,
+            latency,
+            prefetched: Memtable::default(),
             absent: RefCell::default(),
-            file_bytes: 0,
+            file_bytes: file.bytes().pages,
             batch: Memtable::default(),
             changes: vec![],
             open_changes: ChangeBatch::default(),
@@ -110,17 +117,14 @@ impl BufferedState {
             resident: std::mem::take(&mut file.resident),
             bytes: UnflushedBytes::default(),
             call_time: Duration::ZERO,
-            scale: 1,
-        };
-        state.scale_to(file.bytes().pages, file.progress.header.router.shards());
-        Ok(state)
+        })
     }
 
     /// Switches reads to the state's new file at `path`. Must be called between batches.
     pub fn read_from(&mut self, path: &Path) -> Result<(), StoreError> {
         assert!(!self.is_reading.get(), "a batch is still reading the file");
-        self.db = state::open_for_apply(path)?;
-        self.prefetcher = Prefetcher::new(path);
+        self.db = state::open_read_only(path).map_err(state_error("opening", path))?;
+        self.page_cache_bytes.set(0);
         Ok(())
     }
 
@@ -134,21 +138,21 @@ impl BufferedState {
         &self.membership
     }
 
-    /// Adapts the memtable limit to a state file of `state_bytes`, in a cluster of `shards` shards.
-    pub fn scale_to(&mut self, state_bytes: u64, shards: u16) {
-        self.file_bytes = state_bytes;
-        let budget = memtable_budget(self.cache.capacity());
-        let limit = state_bytes.min(budget / u64::from(shards));
-        self.scale = (limit as usize / MEMTABLE_BYTES_MAX).max(1);
-    }
-
-    /// Returns the size that counts toward the memtable limit. This is the scaled memory used by
-    /// writes or by change sets, or a fraction of everything written since the last flush,
-    /// whichever is largest. Change sets are scaled too, because none is spilled during a flush.
+    /// Returns how full the memtable is, on a scale where [`MEMTABLE_BYTES_MAX`] is full. Three
+    /// limits apply: the replica's share of the memory, the size that amortizes a flush of this
+    /// state, and the amount that a restart may have to reapply.
     pub fn unwritten_bytes(&self) -> usize {
         let UnflushedBytes { writes, replaced, changes, .. } = self.bytes;
-        let total = writes.max(changes) / UNFLUSHED_MEMTABLES_MAX.max(self.scale);
-        ((writes - replaced).max(self.unspilled_bytes()) / self.scale).max(total)
+        let share = self.memory.memtable_limit();
+        let scale = (self.file_bytes.min(share) as usize / MEMTABLE_BYTES_MAX).max(1);
+        let amortized = (writes - replaced).max(self.unspilled_bytes()) / scale;
+        let reapplied = writes.max(changes) / UNFLUSHED_MEMTABLES_MAX.max(scale);
+        amortized.max(reapplied).max(self.held_bytes() * MEMTABLE_BYTES_MAX / share as usize)
+    }
+
+    /// Returns the memory of the writes and change sets that no flush or spill has taken.
+    pub fn held_bytes(&self) -> usize {
+        self.bytes.writes - self.bytes.replaced + self.unspilled_bytes()
     }
 
     /// Records the duration of a call, which recovery would have to run again.
@@ -173,19 +177,9 @@ impl BufferedState {
         self.live.lock().changes.begin_flush(self.progress.header.clock)
     }
 
-    /// Prepares for writes to `keys`. Affects only performance.
+    /// Loads the buffered records of `keys` into the CPU cache.
     pub fn prefetch_records(&mut self, keys: &[&[u8]]) {
         self.below.newest_first().take(2).for_each(|memtable| memtable.prefetch(keys));
-        // The simulator writes too little to reach the thresholds.
-        let is_large = cfg!(madsim) || self.file_bytes >> 10 > STATE_PAGE_CACHE_KIB as u64;
-        let keys_min = if cfg!(madsim) { 1 } else { PREFETCH_KEYS_MIN };
-        if is_large && keys.len() >= keys_min {
-            let keys = keys.iter().filter_map(|key| Key::new(key).ok());
-            let uncached: Vec<_> = keys.filter(|key| self.read_cached(key).is_none()).collect();
-            if uncached.len() >= keys_min {
-                self.prefetcher.start(uncached);
-            }
-        }
     }
 
     /// Starts a batch.
@@ -215,7 +209,6 @@ impl BufferedState {
 
     /// Commits a batch, making its changes visible.
     pub fn commit(&mut self) -> Result<(), HostError> {
-        self.prefetcher.clear();
         self.absent.get_mut().clear();
         if self.is_reading.take() {
             let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
@@ -228,8 +221,11 @@ impl BufferedState {
         let batch = std::mem::take(&mut self.batch);
         let changes = std::mem::take(&mut self.changes);
         let digests = self.digests.drain(..);
-        self.bytes.replaced +=
-            self.live.lock().commit(batch, changes, digests, self.progress, &self.resident);
+        let mut live = self.live.lock();
+        self.bytes.replaced += live.commit(batch, changes, digests, self.progress, &self.resident);
+        live.active_bytes = self.held_bytes();
+        let retained = live.status.change_log.retention.bytes as usize;
+        live.expired_bytes = self.unspilled_bytes().saturating_sub(retained);
         Ok(())
     }
 
@@ -238,11 +234,14 @@ impl BufferedState {
         assert!(self.batch.is_empty(), "cannot flush in the middle of a batch");
         let UnflushedBytes { writes, replaced, .. } = std::mem::take(&mut self.bytes);
         self.call_time = Duration::ZERO;
+        self.prefetched = Memtable::default();
         let (memtables, changes) = self.live.lock().begin_flush();
         Flush {
             memtables,
             cache: self.cache.clone(),
             fills_cache: self.cache.admits(writes - replaced),
+            page_cache_bytes: self.memory.page_cache_limit(),
+            read_ahead: None,
             changes,
             resident: self.resident.take_changes(),
             progress: self.progress,
@@ -253,9 +252,15 @@ impl BufferedState {
     /// Returns the read connection. Its transaction starts after the batch begins, so it sees all
     /// writes that have been flushed out of the memtables.
     fn file(&self) -> Result<&Connection, HostError> {
-        if !self.is_reading.replace(true) {
+        if !self.is_reading.get() {
+            let limit = self.memory.page_cache_limit();
+            if self.page_cache_bytes.replace(limit) != limit {
+                let set = state::set_cache_size(&self.db, limit);
+                set.map_err(|error| HostError::new("sizing the page cache", error))?;
+            }
             let begin = self.db.prepare_cached("BEGIN").and_then(|mut begin| begin.execute([]));
             begin.map_err(|error| HostError::new("starting a read transaction", error))?;
+            self.is_reading.set(true);
         }
         Ok(&self.db)
     }
@@ -272,8 +277,12 @@ impl BufferedState {
         if self.absent.borrow().contains(key) {
             return Ok(None);
         }
-        let read = || SqliteView(self.file()?).get(key);
-        self.prefetcher.get_or_read(key, read).inspect(on_miss)
+        let record = match self.prefetched.get(key) {
+            Some(record) => record.clone(),
+            None => self.file().and_then(|db| self.latency.measure(|| SqliteView(db).get(key)))?,
+        };
+        on_miss(&record);
+        Ok(record)
     }
 
     /// Searches the memtables and the record cache. An inner `None` means that the key was deleted.

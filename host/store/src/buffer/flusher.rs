@@ -24,7 +24,9 @@ use tokio::sync::{mpsc, oneshot};
 use crate::error::StoreError;
 use crate::memtable::ChangeBatches;
 use crate::runtime::{Pool, Worker};
-use crate::state::{Block, Flush, RemoveOldFile, SqliteState, StateBytes, StateFile, vacuum};
+use crate::state::{
+    Block, Flush, RemoveOldFile, SqliteState, StateBytes, StateFile, to_io_error, vacuum,
+};
 use crate::throttle::{Boost, IoThrottle};
 
 /// A background task that operates on the state file.
@@ -150,7 +152,7 @@ impl Flusher {
         let _: Result<(), _> = self.tasks.try_send(Box::pin(async move {
             #[cfg(madsim)]
             throttle.drain().await;
-            let result = work(&mut file, &throttle).map_err(io::Error::from);
+            let result = work(&mut file, &throttle).map_err(|error| to_io_error("", &error));
             // The apply worker may have panicked in the meantime.
             let _: Result<(), _> = sender.send((file, result));
         }));

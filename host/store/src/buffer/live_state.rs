@@ -20,6 +20,8 @@ use aspen_core::state::{ChangeLogStatus, Header, Resident};
 use aspen_core::two_phase::Locks;
 
 use super::digests::DigestRing;
+use super::read_latency::ReadLatency;
+use crate::memory::MemoryBudget;
 use crate::memtable::{ChangeBatches, ChangeTail, Memtable, Memtables, RecordCache};
 use crate::state::{Block, Progress, SqliteState, StateBytes, StateFile};
 use crate::types::LogId;
@@ -39,6 +41,15 @@ pub struct LiveState {
     /// The blocks between the change log's index and `changes`.
     pub spilled: Arc<[Block]>,
     pub cache: RecordCache,
+    pub memory: MemoryBudget,
+    pub latency: Arc<ReadLatency>,
+    /// The memory of the active memtables and change sets.
+    pub active_bytes: usize,
+    /// The part of `active_bytes` that a flush will not write, because it has expired.
+    pub expired_bytes: usize,
+    /// The memory of those that are being flushed.
+    pub immutable_bytes: usize,
+    flushes: u64,
     memtables: Memtables,
     /// The number of memtables being flushed. These are always the oldest ones.
     immutable: usize,
@@ -64,7 +75,7 @@ pub struct Status {
 
 impl LiveState {
     /// Creates the live state for a newly opened state file.
-    pub fn new(state: &SqliteState, snapshot: Option<LogId>, cache: &RecordCache) -> Self {
+    pub fn new(state: &SqliteState, snapshot: Option<LogId>, memory: &MemoryBudget) -> Self {
         let (Progress { header, applied }, next_due) = (state.progress, state.resident.next_due());
         let change_log = state.resident.change_log.status();
         let status = Status { header, applied, snapshot, next_due, change_log, failed: None };
@@ -76,7 +87,7 @@ impl LiveState {
         let file = state.file.clone();
         let bytes = state.bytes();
         let flushed = applied;
-        let cache = cache.for_new_state();
+        let cache = memory.records().for_new_state();
         let spilled = Arc::default();
         Self {
             file,
@@ -87,6 +98,12 @@ impl LiveState {
             changes,
             spilled,
             cache,
+            memory: memory.clone(),
+            latency: Arc::default(),
+            active_bytes: 0,
+            expired_bytes: 0,
+            immutable_bytes: 0,
+            flushes: 0,
             memtables,
             immutable,
             flushed,
@@ -96,6 +113,11 @@ impl LiveState {
     /// Returns the last entry known to be flushed.
     pub fn flushed(&self) -> Option<LogId> {
         self.flushed
+    }
+
+    /// Returns a value that changes before the file's record of a key that is now in no memtable.
+    pub fn generation(&self) -> (u64, u64) {
+        (self.cache.state(), self.flushes)
     }
 
     /// Returns the memtables, for reading.
@@ -132,6 +154,9 @@ impl LiveState {
     pub fn begin_flush(&mut self) -> (Memtables, Arc<ChangeBatches>) {
         assert_eq!(self.immutable, 0, "a flush is already in progress");
         self.immutable = self.memtables.count();
+        self.immutable_bytes = std::mem::take(&mut self.active_bytes);
+        self.expired_bytes = 0;
+        self.flushes += 1;
         (self.memtables.clone(), self.changes.begin_flush(self.status.header.clock))
     }
 
@@ -152,6 +177,7 @@ impl LiveState {
         self.memtables.drop_oldest(self.immutable);
         self.end_spill(Arc::default());
         self.immutable = 0;
+        self.immutable_bytes = 0;
         self.flushed = reached;
     }
 }

@@ -55,6 +55,14 @@ impl<'a> OverlayView<'a> {
         self.db.map(SqliteView).ok_or_else(|| HostError::new("reading", "data is not in memory"))
     }
 
+    /// Searches the memtables and the record cache. An inner `None` means that the key is absent.
+    pub fn get_cached(&self, key: &Key) -> Option<Option<Record>> {
+        find(self.newest_first(), key).cloned().or_else(|| {
+            let (cache, revision) = self.cache?;
+            cache.get(key).filter(|record| record.mod_revision <= revision).map(Some)
+        })
+    }
+
     fn newest_first(&self) -> impl Iterator<Item = &'a Memtable> + use<'a> {
         self.batch.into_iter().chain(self.memtables.newest_first())
     }
@@ -123,13 +131,7 @@ pub fn find<'a>(
 
 impl View for OverlayView<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        if let Some(record) = find(self.newest_first(), key) {
-            return Ok(record.clone());
-        }
-        let cached = self.cache.and_then(|(cache, revision)| {
-            cache.get(key).filter(|record| record.mod_revision <= revision)
-        });
-        if cached.is_some() { Ok(cached) } else { self.file()?.get(key) }
+        self.get_cached(key).map_or_else(|| self.file()?.get(key), Ok)
     }
 
     fn scan(
@@ -210,7 +212,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::state::record_sum;
 
     fn record() -> Record {
         Record::written(None, "".try_into().unwrap(), Revision::new(1), LeaseId::NONE)
@@ -223,11 +224,10 @@ mod tests {
 
     fn file(keys: impl Iterator<Item = u8>) -> Connection {
         let db = Connection::open_in_memory().unwrap();
-        let columns = "key PRIMARY KEY, value, version, create_revision, mod_revision, lease, sum";
+        let columns = "key PRIMARY KEY, value, version, create_revision, mod_revision, lease";
         db.execute_batch(&format!("CREATE TABLE record ({columns})")).unwrap();
         for key in keys.map(key) {
-            let row = (key.as_bytes(), record_sum(key.as_bytes(), &record()));
-            db.execute("INSERT INTO record VALUES (?, x'', 1, 1, 1, 0, ?)", row).unwrap();
+            db.execute("INSERT INTO record VALUES (?, x'', 1, 1, 1, 0)", [key.as_bytes()]).unwrap();
         }
         db
     }
@@ -252,7 +252,7 @@ mod tests {
                 OverlayView { batch: None, memtables: &memtables, cache: None, db: Some(&db) };
             assert_eq!(scan(&view, 0..100, false, 1), [head]);
             // Reading one of these rows again would fail.
-            let damage = "UPDATE record SET sum = 0 WHERE key > x'05' AND key < ?";
+            let damage = "UPDATE record SET version = 'x' WHERE key > x'05' AND key < ?";
             db.execute(damage, [key(head).as_bytes()]).unwrap();
             let mut batch = Memtable::default();
             batch.insert(key(head), None);

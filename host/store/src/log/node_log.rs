@@ -27,6 +27,7 @@ use crate::error::{FileSnafu, Identity, LogCorruptSnafu, StoreError};
 use crate::files;
 use crate::limits::{LOG_REQUESTS_MAX, LOG_SEGMENT_BYTES, LOG_WRITER_STACK_BYTES};
 use crate::runtime::spawn_worker;
+use crate::space::DiskSpace;
 use crate::throttle::{IoThrottle, Reservation};
 
 /// The log of a node. A clone is another handle to the same log.
@@ -44,7 +45,9 @@ impl Log {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
         created.context(FileSnafu { what: "creating", path })?;
         files::sync_directory(path)?;
-        Self::open_in(Arc::new(LogFiles(path.into())), identity, LOG_SEGMENT_BYTES)
+        let scaled = DiskSpace::of(path).map(|disk| disk.scaled(LOG_SEGMENT_BYTES));
+        let segment_bytes = scaled.unwrap_or(LOG_SEGMENT_BYTES);
+        Self::open_in(Arc::new(LogFiles(path.into())), identity, segment_bytes)
     }
 
     /// Like [`Self::open`], but with the given files and segment size, for simulations.
@@ -124,6 +127,11 @@ impl Log {
         // This is only a metric, so ignore errors.
         let files = fs::read_dir(&self.handle.path).into_iter().flatten().flatten();
         files.flat_map(|file| file.metadata()).map(|file| file.blocks() * 512).sum()
+    }
+
+    /// Returns the size of the entries that are cached in memory, in bytes.
+    pub fn cache_bytes(&self) -> u64 {
+        self.handle.shards.lock().values().map(|tail| tail.memory.lock().bytes as u64).sum()
     }
 
     /// Returns write latencies in microseconds, including fsync, since the log was opened.

@@ -1,31 +1,45 @@
 //! Reading a shard's log: recent entries from memory, older ones from the segments.
 //!
 //! Guarantees that entries are returned in order with no gaps, in bounded chunks where openraft
-//! allows.
+//! allows. Cached entries are ready immediately, and segments are read on the reader pool.
 
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
+use std::sync::Arc;
 
+use aspen_core::ids::ShardId;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use openraft::errors::LeaderChanged;
 use openraft::storage::{LeaderBoundedStreamError, RaftLogReader};
 use openraft::{OptionalSend, alias};
 
+use super::segment::Segment;
 use super::shard_log::ShardLog;
 use super::tail::cost;
 use crate::limits::{LOG_CHUNK_BYTES_MAX, LOG_CHUNK_ENTRIES_MAX};
+use crate::runtime::on_reader;
 use crate::types::{RaftEntry, TypeConfig, Vote};
 
 type LeaderId = alias::LeaderIdOf<TypeConfig>;
 type LeaderReadError = LeaderBoundedStreamError<TypeConfig>;
+
+/// Where the entries of a range were at one instant.
+struct Located {
+    shard: ShardId,
+    stored: Vec<(Range<u64>, Arc<Segment>)>,
+    /// The entries that follow the stored ones.
+    cached: Vec<RaftEntry>,
+    truncations: u64,
+}
 
 impl RaftLogReader<TypeConfig> for ShardLog {
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<RaftEntry>>
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.read(half_open(&range), usize::MAX, usize::MAX)
+        let range = half_open(&range);
+        self.read(range, usize::MAX, usize::MAX).await
     }
 
     async fn limited_get_log_entries(
@@ -33,7 +47,7 @@ impl RaftLogReader<TypeConfig> for ShardLog {
         start: u64,
         end: u64,
     ) -> io::Result<Vec<RaftEntry>> {
-        let entries = self.read(start..end, LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX)?;
+        let entries = self.read(start..end, LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX).await?;
         // If `start` has been purged, openraft would replicate the later entries in its place.
         let is_whole = entries.first().is_some_and(|first| first.log_id.index == start);
         Ok(if is_whole { entries } else { vec![] })
@@ -68,49 +82,40 @@ impl RaftLogReader<TypeConfig> for ShardLog {
 impl ShardLog {
     /// Returns the entries in `range`, in order, up to `bytes_max` and `entries_max`. Always
     /// returns at least one if any exist.
-    fn read(
+    async fn read(
         &self,
         range: Range<u64>,
         entries_max: usize,
         bytes_max: usize,
     ) -> io::Result<Vec<RaftEntry>> {
         while !self.log.requests.is_closed() {
-            // Read the cache and the extents under one lock. Otherwise the writer could evict an
-            // entry between the two reads, and the entry would be found in neither.
-            let memory = self.tail.memory.lock();
-            let range = memory.clip(range.clone());
-            let truncations = memory.truncations;
-            let split = memory.cached_from().clamp(range.start, range.end.max(range.start));
-            let stored = memory.extents.iter().filter_map(|(indexes, segment)| {
-                let indexes = indexes.start.max(range.start)..indexes.end.min(split);
-                (!indexes.is_empty()).then(|| (indexes, segment.clone()))
-            });
-            let stored: Vec<_> = if range.start < split { stored.collect() } else { vec![] };
-            let cached: Vec<_> =
-                memory.cached(split..range.end).take(entries_max).cloned().collect();
-            drop(memory);
-            let mut entries = Vec::<RaftEntry>::new();
-            let mut bytes = 0;
-            let mut fits = true;
-            let mut take = |entry| {
-                bytes += cost(&entry);
-                let fits =
-                    entries.is_empty() || (entries.len() < entries_max && bytes <= bytes_max);
-                entries.extend(fits.then_some(entry));
-                fits
-            };
-            for (indexes, segment) in &stored {
-                fits = fits && segment.read(self.tail.shard, indexes.clone(), &mut take)?;
+            let located = self.locate(range.clone(), entries_max);
+            if located.stored.is_empty() {
+                return check_contiguous(located.read(entries_max, bytes_max)?);
             }
-            if fits {
-                cached.into_iter().all(take);
-            }
+            let truncations = located.truncations;
+            let entries = on_reader(move || located.read(entries_max, bytes_max)).await?;
             // After a concurrent truncation, the result could mix old and new entries.
-            if stored.is_empty() || self.tail.memory.lock().truncations == truncations {
-                return check_contiguous(entries);
+            if self.tail.memory.lock().truncations == truncations {
+                return check_contiguous(entries?);
             }
         }
         Err(io::Error::other("the log is closed"))
+    }
+
+    /// Reads the cache and the extents under one lock. Otherwise the writer could evict an entry
+    /// between the two reads, and the entry would be found in neither.
+    fn locate(&self, range: Range<u64>, entries_max: usize) -> Located {
+        let memory = self.tail.memory.lock();
+        let range = memory.clip(range);
+        let split = memory.cached_from().clamp(range.start, range.end.max(range.start));
+        let stored = memory.extents.iter().filter_map(|(indexes, segment)| {
+            let indexes = indexes.start.max(range.start)..indexes.end.min(split);
+            (!indexes.is_empty()).then(|| (indexes, segment.clone()))
+        });
+        let stored = if range.start < split { stored.collect() } else { vec![] };
+        let cached = memory.cached(split..range.end).take(entries_max).cloned().collect();
+        Located { shard: self.tail.shard, stored, cached, truncations: memory.truncations }
     }
 
     fn check_leader(&self, leader: LeaderId) -> Result<(), LeaderReadError> {
@@ -126,26 +131,47 @@ impl ShardLog {
     fn stream<E: From<io::Error> + Send + 'static>(
         &self,
         range: Range<u64>,
-        check: impl Fn(&Self) -> Result<(), E> + Send + 'static,
+        check: impl Fn(&Self) -> Result<(), E> + Copy + Send + Sync + 'static,
     ) -> stream::BoxStream<'static, Result<RaftEntry, E>> {
-        let log = self.clone();
-        let read = move |range: Range<u64>| -> Result<_, E> {
+        let read = move |(log, range): (Self, Range<u64>)| async move {
             check(&log)?;
             let is_appended = log.last().is_some_and(|last| last.index >= range.start);
-            let chunk = log.read(range.clone(), LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX)?;
+            let chunk = log.read(range.clone(), LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX).await?;
             check(&log)?;
             // Apply reads through this stream, and must never skip an entry.
             let first = chunk.first().map(|first| first.log_id.index);
             if is_appended && !range.is_empty() && first != Some(range.start) {
                 let text = format!("the raft log is missing entry {}", range.start);
-                return Err(io::Error::other(text).into());
+                return Err(E::from(io::Error::other(text)));
             }
             let rest = chunk.last().map(|last| last.log_id.index + 1..range.end);
-            Ok(rest.map(|rest| (stream::iter(chunk.into_iter().map(Ok)), rest)))
+            let entries = stream::iter(chunk.into_iter().map(Ok::<RaftEntry, E>));
+            Ok::<_, E>(rest.map(|rest| (entries, (log, rest))))
         };
-        stream::try_unfold(range, move |range| std::future::ready(read(range)))
-            .try_flatten()
-            .boxed()
+        // The stream owns a read in flight, so a caller can poll once and come back later.
+        stream::try_unfold((self.clone(), range), read).try_flatten().boxed()
+    }
+}
+
+impl Located {
+    /// Returns the first entries, up to the limits. Blocks on disk I/O if any are stored.
+    fn read(self, entries_max: usize, bytes_max: usize) -> io::Result<Vec<RaftEntry>> {
+        let mut entries = Vec::<RaftEntry>::new();
+        let mut bytes = 0;
+        let mut fits = true;
+        let mut take = |entry| {
+            bytes += cost(&entry);
+            let fits = entries.is_empty() || (entries.len() < entries_max && bytes <= bytes_max);
+            entries.extend(fits.then_some(entry));
+            fits
+        };
+        for (indexes, segment) in &self.stored {
+            fits = fits && segment.read(self.shard, indexes.clone(), &mut take)?;
+        }
+        if fits {
+            self.cached.into_iter().all(take);
+        }
+        Ok(entries)
     }
 }
 

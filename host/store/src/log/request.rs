@@ -30,6 +30,8 @@ pub enum LogRequest {
     /// Records that the replica previously acknowledged an entry. Does nothing if the log already
     /// extends to that entry.
     RecordAcknowledged { tail: ShardTail, acknowledged: LogId, done: CompletionSender },
+    /// Changes nothing, and completes after all earlier requests.
+    Sync { done: CompletionSender },
     /// Saves the in-memory commit indexes. This is always the last request.
     Close { done: CompletionSender },
 }
@@ -46,7 +48,10 @@ impl LogRequest {
             Self::Purge { tail, upto } => tail.memory.lock().reaches(Some(*upto)),
             Self::Vote { tail, vote, .. } => tail.memory.lock().vote = Some(*vote),
             Self::Clear { tail, .. } => tail.memory.lock().clear(),
-            Self::Truncate { .. } | Self::RecordAcknowledged { .. } | Self::Close { .. } => {}
+            Self::Truncate { .. }
+            | Self::RecordAcknowledged { .. }
+            | Self::Sync { .. }
+            | Self::Close { .. } => {}
         }
     }
 
@@ -75,6 +80,7 @@ impl LogRequest {
             | Self::Truncate { done, .. }
             | Self::RecordAcknowledged { done, .. }
             | Self::Clear { done, .. }
+            | Self::Sync { done }
             | Self::Close { done } => done,
         };
         // The sender may have given up waiting.

@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::failure::Failure;
 use super::request::LogRequest;
 use super::tail::{ShardTail, ShardTails};
+use crate::memory::MemoryBudget;
 use crate::runtime::Worker;
 use crate::sync::CompletionSender;
 use crate::types::{LogId, RaftEntry, TypeConfig, Vote};
@@ -66,6 +67,11 @@ impl LogHandle {
 }
 
 impl ShardLog {
+    /// Limits the cached entries to a replica's share of `budget`.
+    pub fn limit_cache(&self, budget: MemoryBudget) {
+        self.tail.memory.lock().budget = Some(budget);
+    }
+
     /// Returns the last purged entry.
     pub fn purged(&self) -> Option<LogId> {
         self.tail.memory.lock().purged
@@ -119,6 +125,11 @@ impl ShardLog {
     pub async fn record_acknowledged(&self, acknowledged: LogId) -> io::Result<()> {
         let tail = self.tail.clone();
         self.log.request(|done| LogRequest::RecordAcknowledged { tail, acknowledged, done }).await
+    }
+
+    /// Waits until all earlier changes are durable.
+    pub async fn sync(&self) -> io::Result<()> {
+        self.log.request(|done| LogRequest::Sync { done }).await
     }
 
     /// Deletes everything except the vote and last log position, which must outlive the replica.

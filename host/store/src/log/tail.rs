@@ -20,6 +20,7 @@ use openraft::EntryPayload;
 use super::segment::Segment;
 use super::sizes::LogSizes;
 use crate::limits::{LOG_CACHE_BYTES_MAX, LOG_ENTRY_OVERHEAD_BYTES};
+use crate::memory::MemoryBudget;
 use crate::types::{LogId, RaftEntry, Vote};
 
 /// The tails of all shards, shared by the log's handles and writer.
@@ -63,8 +64,11 @@ pub struct Tail {
     pub truncations: u64,
     /// The last appended entry, which may since have been purged.
     pub last: Option<LogId>,
+    /// Limits the cache, once the replica is open.
+    pub budget: Option<MemoryBudget>,
     cached: BTreeMap<u64, CachedEntry>,
-    bytes: usize,
+    /// The size of the cached entries.
+    pub bytes: usize,
     appends: u64,
     flushed: u64,
 }
@@ -131,7 +135,8 @@ impl Tail {
     /// Records that appends up to number `append` are in redb and may be evicted.
     pub fn flushed(&mut self, append: u64) {
         self.flushed = self.flushed.max(append);
-        while self.bytes > LOG_CACHE_BYTES_MAX
+        let limit = self.budget.as_ref().map_or(LOG_CACHE_BYTES_MAX, MemoryBudget::log_cache_limit);
+        while self.bytes > limit
             && let Some(first) = self.cached.first_entry()
             && first.get().append <= self.flushed
         {

@@ -210,7 +210,7 @@ impl LogWriter {
                 let acknowledged = memory.last_acknowledged();
                 *manifest = ShardManifest { vote, acknowledged, ..ShardManifest::default() };
             }
-            LogRequest::Close { .. } => {}
+            LogRequest::Sync { .. } | LogRequest::Close { .. } => {}
         }
     }
 

@@ -1,8 +1,8 @@
 //! A cache of the records in state files, shared by all shards of a node.
 //!
 //! Guarantees that a cached record is current unless its key is in a memtable, because a flush
-//! updates the cache before its memtables are dropped. The apply worker may also cache records it
-//! reads from the file; no flush is writing their keys. A reader that does not find a key in its
+//! updates the cache before its memtables are dropped. Apply and readers also cache the records
+//! that they read, if no flush can be writing their keys. A reader that does not find a key in its
 //! memtables can therefore use any cached record that is not newer than the revision being read.
 //! Caching never affects a result. Out of scope: absent keys and scans.
 
@@ -16,7 +16,7 @@ use aspen_core::view::Record;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::limits::{CACHED_RECORD_OVERHEAD_BYTES, RECORD_CACHE_BYTES_DEFAULT};
+use crate::limits::CACHED_RECORD_OVERHEAD_BYTES;
 
 /// A handle to the records of one state in a node's cache. Clones see the same records.
 #[derive(Clone)]
@@ -37,13 +37,11 @@ impl RecordCache {
     /// Creates a cache with a memory limit of `bytes`, shared by all shards.
     pub fn new(bytes: u64) -> Self {
         // The estimate of the number of records only limits how finely the cache is sharded.
-        let records =
-            Cache::with_weighter(RECORD_CACHE_BYTES_DEFAULT as usize >> 10, bytes, RecordBytes);
+        let records = Cache::with_weighter(1 << 15, bytes, RecordBytes);
         Self { shared: Arc::new(SharedCache { records, next_state: AtomicU64::new(1) }), state: 0 }
     }
 
     /// Changes the memory limit, evicting records if necessary.
-    #[cfg(test)]
     pub(crate) fn resize(&self, bytes: u64) {
         self.shared.records.set_capacity(bytes);
     }
@@ -58,6 +56,16 @@ impl RecordCache {
     /// Returns the memory limit shared by all shards, in bytes.
     pub(crate) fn capacity(&self) -> u64 {
         self.shared.records.capacity()
+    }
+
+    /// Returns the size of all cached records, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.shared.records.weight()
+    }
+
+    /// Returns a number that identifies this handle's state within the node.
+    pub(crate) fn state(&self) -> u64 {
+        self.state
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<Record> {
@@ -89,9 +97,10 @@ impl RecordCache {
     }
 }
 
+#[cfg(test)]
 impl Default for RecordCache {
     fn default() -> Self {
-        Self::new(RECORD_CACHE_BYTES_DEFAULT)
+        Self::new(32 << 20)
     }
 }
 

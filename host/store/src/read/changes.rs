@@ -67,7 +67,38 @@ impl StateReader {
         after: Revision,
         visit: &mut dyn FnMut(&ChangeSet) -> bool,
     ) -> Result<Result<ChangesRead, ChangeLogStatus>, HostError> {
-        let mut reading = Reading { through: after, visit, is_done: false };
+        self.advance(&mut Reading { through: after, visit, is_done: false }, true)
+    }
+
+    /// Like [`Self::changes`], but does not block: it reads the change tail on this thread, and
+    /// older change sets on the reader pool. Also returns what `visit` has accumulated in `state`.
+    pub async fn fold_changes<S: Send + 'static>(
+        &self,
+        after: Revision,
+        mut state: S,
+        mut visit: impl FnMut(&mut S, &ChangeSet) -> bool + Send + 'static,
+    ) -> Result<Result<(S, ChangesRead), ChangeLogStatus>, HostError> {
+        let through = {
+            let visit = &mut |set: &ChangeSet| visit(&mut state, set);
+            let mut reading = Reading { through: after, visit, is_done: false };
+            match self.advance(&mut reading, false)? {
+                Ok(read) if !reading.is_done && read.through < read.revision => read.through,
+                read => return Ok(read.map(|read| (state, read))),
+            }
+        };
+        self.offload(move |reader| {
+            let read = reader.changes(through, &mut |set| visit(&mut state, set))?;
+            Ok(read.map(|read| (state, read)))
+        })
+        .await
+    }
+
+    /// Continues a read. Unless `may_block` is set, stops at a change set that is not in memory.
+    fn advance(
+        &self,
+        reading: &mut Reading<'_>,
+        may_block: bool,
+    ) -> Result<Result<ChangesRead, ChangeLogStatus>, HostError> {
         let mut read_before = None;
         loop {
             let through = reading.through;
@@ -79,7 +110,7 @@ impl StateReader {
             if !log.retention.is_on() || through < log.horizon {
                 return Ok(Err(log));
             }
-            if reading.is_done || through >= revision {
+            if reading.is_done || through >= revision || (tail.is_none() && !may_block) {
                 return Ok(Ok(ChangesRead { through, revision }));
             }
             if read_before == Some(through) {
@@ -106,6 +137,7 @@ impl StateReader {
 
     /// Returns the revision just before the first change with a timestamp later than `time`. If the
     /// changes after `time` have been compacted, the inner `Err` contains the retention horizon.
+    /// Blocks on disk I/O.
     pub fn revision_at(
         &self,
         time: Timestamp,

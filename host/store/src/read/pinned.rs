@@ -12,6 +12,8 @@
 //! limit), a connection, the write-ahead log written since the view was pinned, and the old state
 //! file if that file is replaced. Out of scope: limits on view count and lifetime (`aspen-node`).
 
+use std::sync::Arc;
+
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::sync::Mutex;
@@ -20,12 +22,12 @@ use tokio::sync::oneshot;
 
 use super::reader::StateReader;
 use crate::buffer::OverlayView;
-use crate::limits::PINNED_PAGE_CACHE_KIB;
 use crate::memtable::Memtable;
-use crate::replica::{ApplyRequest, Inspection, ReadTransaction};
+use crate::replica::{ApplyRequest, Inspection, ReadTransaction, Shared};
 
 /// An immutable view. Dropping it releases all its resources.
 pub struct PinnedView {
+    shared: Arc<Shared>,
     header: Header,
     transaction: Mutex<ReadTransaction>,
     /// Records that override the underlying state.
@@ -44,7 +46,7 @@ impl PinnedView {
     ) -> Result<R, HostError> {
         let transaction = self.transaction.lock();
         let view = OverlayView { batch: Some(&self.records), cache: None, ..transaction.view() };
-        read(&view, self.header)
+        self.shared.checked(read(&view, self.header))
     }
 
     /// Returns the shard's revision, clock and other counters at the point in time that this view
@@ -84,10 +86,13 @@ impl StateReader {
 
     pub(super) fn pin_now(&self) -> Result<PinnedView, HostError> {
         let transaction = self.shared.begin_read()?;
-        let set = transaction.db().pragma_update(None, "cache_size", -PINNED_PAGE_CACHE_KIB);
-        set.map_err(|error| HostError::new("pinning a view", error))?;
         let header = transaction.header();
         let records = Memtable::default();
-        Ok(PinnedView { header, transaction: Mutex::new(transaction), records })
+        Ok(PinnedView {
+            shared: self.shared.clone(),
+            header,
+            transaction: Mutex::new(transaction),
+            records,
+        })
     }
 }

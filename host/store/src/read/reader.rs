@@ -20,12 +20,11 @@ use bytes::Bytes;
 use openraft::async_runtime::AsyncRuntime;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::buffer::{BufferedState, OverlayView, Status};
+use crate::buffer::{BufferedState, Status};
 use crate::error::{StoreError, chain};
-use crate::limits::STATE_WASTE_BYTES_MAX;
 use crate::recovery::{self, Divergence};
-use crate::replica::{ApplyObserver, ApplyRequest, Shared};
-use crate::runtime::Runtime;
+use crate::replica::{ApplyObserver, ApplyRequest, MemoryView, Shared};
+use crate::runtime::{Runtime, using_disk};
 use crate::snapshot::{SnapshotFile, SnapshotReceiver};
 use crate::sync::CompletionSender;
 
@@ -54,10 +53,12 @@ impl StateReader {
         &self,
         read: impl FnOnce(&dyn View, &Locks, Header) -> Result<R, HostError>,
     ) -> Result<R, HostError> {
-        let transaction = self.shared.begin_read()?;
-        let result = read(&transaction.view(), &transaction.locks, transaction.header())?;
-        self.shared.end_read(transaction)?;
-        Ok(result)
+        using_disk(self.shared.latency.is_slow(), || {
+            let transaction = self.shared.begin_read()?;
+            let result = read(&transaction.view(), &transaction.memory.locks, transaction.header());
+            let result = self.shared.checked(result)?;
+            self.shared.end_read(transaction).map(|()| result)
+        })
     }
 
     /// Like [`Self::read`], but starts no SQLite transaction if all keys are in memory. Otherwise
@@ -66,14 +67,8 @@ impl StateReader {
         &self,
         read: impl Fn(&dyn View, Header) -> Result<R, HostError>,
     ) -> Result<R, HostError> {
-        let live = self.shared.live.lock();
-        let memtables = live.memtables();
-        let cache = live.cache.clone();
-        let header = live.status.header;
-        drop(live);
-        let cache = Some((&cache, header.revision));
-        let view = OverlayView { batch: None, memtables: &memtables, cache, db: None };
-        read(&view, header).or_else(|_| self.read(read))
+        let memory = MemoryView::new(&self.shared.live.lock());
+        read(&memory.view(), memory.header).or_else(|_| self.read(read))
     }
 
     /// Like [`Self::read`], but includes the memory-resident state. Runs between batches.
@@ -82,9 +77,10 @@ impl StateReader {
         read: impl FnOnce(&dyn View, &Resident, Header) -> Result<R, HostError> + Send + 'static,
     ) -> Result<R, HostError> {
         let (done, response) = oneshot::channel();
+        let shared = self.shared.clone();
         let inspection = Box::new(move |state: &BufferedState| {
             // The caller may have given up waiting.
-            let _ = done.send(read(state, state.resident(), state.header()));
+            let _ = done.send(shared.checked(read(state, state.resident(), state.header())));
             None
         });
         self.send(ApplyRequest::Inspect(inspection)).await;
@@ -172,7 +168,8 @@ impl StateReader {
 
     /// Returns true if the state has shrunk enough that a new snapshot would reclaim space.
     pub fn has_outgrown_snapshot(&self) -> bool {
-        let bytes_max = 2 * self.used_bytes() + STATE_WASTE_BYTES_MAX;
+        let used = self.used_bytes();
+        let bytes_max = used + self.shared.throttle.space().waste_max(used);
         self.shared.snapshots.current().is_some_and(|current| current.snapshot.bytes > bytes_max)
     }
 
@@ -220,6 +217,23 @@ impl StateReader {
     /// Returns the reason that the replica stopped, or `None` if it has not failed.
     pub fn failed(&self) -> Option<String> {
         self.shared.failed()
+    }
+
+    /// Returns true if corruption has stopped the replica. Reopening the state repairs it.
+    pub fn is_corrupt(&self) -> bool {
+        self.shared.is_corrupt.load(Ordering::Relaxed)
+    }
+
+    /// Returns the memory of the unflushed writes and change sets, in bytes.
+    pub fn memtable_bytes(&self) -> u64 {
+        let live = self.shared.live.lock();
+        (live.active_bytes + live.immutable_bytes) as u64
+    }
+
+    /// Like [`Self::memtable_bytes`], without the data that will never be written.
+    pub fn unflushed_bytes(&self) -> u64 {
+        let live = self.shared.live.lock();
+        (live.active_bytes - live.expired_bytes + live.immutable_bytes) as u64
     }
 
     /// Returns the first and the last entry whose digests are in memory.
@@ -336,7 +350,7 @@ impl StateReader {
     /// Waits until the state machine is dropped and its file is closed, so that the directory can
     /// be reopened. The caller must first drop or shut down the [`crate::Raft`].
     pub async fn closed(&self) {
-        // Suspend throttling, because closing may have to wait for a snapshot that is being built.
+        self.shared.is_closing.store(true, Ordering::Relaxed);
         let _boost = self.shared.throttle.boost();
         self.worker.closed().await;
         self.shared.close_idle();

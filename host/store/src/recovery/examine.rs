@@ -1,8 +1,7 @@
 //! Checks a stopped replica's files and reports what the next startup would find.
 //!
 //! Reads the entire state and snapshot without modifying them. If either is corrupt, leaves a
-//! marker file that forces a full check at the next startup, which would otherwise skip most checks
-//! after a clean shutdown. Out of scope: the log.
+//! marker file that forces a full check at the next startup. Out of scope: the log.
 
 use std::path::Path;
 
@@ -10,7 +9,7 @@ use aspen_core::ids::{ShardId, Timestamp};
 
 use super::divergence::recorded_divergence;
 use super::install::foreign;
-use super::recover::mark_unclean;
+use super::recover::mark_suspect;
 use crate::error::{Identity, StoreError, chain};
 use crate::snapshot;
 use crate::state::{self, Owner};
@@ -72,7 +71,7 @@ pub fn examine(dir: &Path, identity: Identity, shard: ShardId) -> Result<Replica
         }
     }
     if !corruption.is_empty() {
-        mark_unclean(dir)?;
+        mark_suspect(dir)?;
     }
     Ok(ReplicaFiles { corruption, ..files })
 }

@@ -1,4 +1,4 @@
-//! Rebuilds a shard's state at startup.
+//! Rebuilds a shard's state when it is opened.
 //!
 //! ```text
 //! state-3.db valid ------------------------------------------> use it
@@ -19,6 +19,7 @@
 use std::fs;
 use std::path::Path;
 
+use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
 use snafu::{ResultExt, ensure};
 
@@ -27,13 +28,12 @@ use super::install::{create, foreign, install};
 use crate::error::{ChangeLogLostSnafu, FileSnafu, StateLostSnafu, StoreError, state_error};
 use crate::files;
 use crate::snapshot::{Snapshot, Snapshots};
-use crate::state::{Owner, SqliteState, StateFile, newest};
+use crate::state::{Owner, SqliteState, StateFile, is_corruption, newest, sync};
 use crate::throttle::IoThrottle;
 use crate::types::LogId;
 
-/// A marker file that exists while a state is open. If it exists at startup, the previous shutdown
-/// was unclean.
-const OPEN_MARKER: &str = "state.open";
+/// A marker file that records detected corruption, and makes the next open check all files.
+const SUSPECT_MARKER: &str = "state.suspect";
 
 /// Opens or rebuilds the state in directory `dir`. `purged` is the last deleted entry of the log.
 /// The change log may be corrupt unless `needs_changes` is true. An empty state begins with the
@@ -50,26 +50,29 @@ pub fn recover(
         Some(file) => quarantine(&file),
         None => Ok(()),
     })?;
-    let unclean = dir.join(OPEN_MARKER).exists();
-    if unclean {
-        let shard = owner.shard;
-        tracing::info!("{shard} was not shut down cleanly; checking its state before log replay");
+    let shard = owner.shard;
+    if is_suspect(dir) {
+        tracing::info!("checking the files of {shard} for corruption");
     }
-    if unclean && needs_changes {
+    // The system group is small, and a node cannot start without it.
+    let is_checked = is_suspect(dir) || shard == ShardId::SYSTEM || !needs_changes;
+    if is_checked && needs_changes {
         // Check the snapshot even if the state is intact, because a corrupt snapshot may be what
         // stopped the replica.
         valid_snapshot(snapshots)?;
     }
     let (mut opened, file) = match newest(dir)? {
-        Some(file) => (open_or_quarantine(&file, owner, unclean)?, file),
+        Some(file) => (open_or_quarantine(&file, owner, is_checked)?, file),
         None => (None, StateFile::new(dir, 0)),
     };
-    if needs_changes && let Some(Err(error)) = opened.as_ref().map(SqliteState::check_changes) {
+    if is_checked
+        && needs_changes
+        && let Some(Err(error)) = opened.as_ref().map(SqliteState::check_changes)
+    {
         opened = None;
         if !error.is_corruption() {
             return Err(state_error("opening", &file.path)(error));
         }
-        let shard = owner.shard;
         let reason = error.to_string();
         tracing::warn!("change log of {shard} is corrupt: {reason}");
         if let Some(purged) = purged {
@@ -100,16 +103,18 @@ pub fn recover(
     let reclaimed = state.reclaim_segments(&IoThrottle::unlimited());
     reclaimed.map_err(state_error("deleting unused segments", &state.file.path))?;
     // Raft may purge the log up to the reported applied entry, so the state must be durable.
-    state.checkpoint().map_err(state_error("checkpointing", &state.file.path))?;
-    mark_unclean(dir)?;
+    sync(&state.file.path, &IoThrottle::unlimited())?;
+    #[cfg(madsim)]
+    files::sim_files::database_synced(&state.file.path).expect("cannot copy the simulated files");
+    files::remove(&dir.join(SUSPECT_MARKER))?;
     // An empty state also counts as rebuilt, because in that case the log still has every entry.
     divergence::remove_marker(dir)?;
     Ok(state)
 }
 
-/// Makes the next startup check all files in `dir`, unless [`mark_closed`] is called first.
-pub(super) fn mark_unclean(dir: &Path) -> Result<(), StoreError> {
-    let mark = dir.join(OPEN_MARKER);
+/// Makes the next open check all files in `dir`.
+pub fn mark_suspect(dir: &Path) -> Result<(), StoreError> {
+    let mark = dir.join(SUSPECT_MARKER);
     // Do not overwrite an existing marker. It may be owned by another operating system user who
     // examined the directory.
     if !mark.exists() {
@@ -118,18 +123,18 @@ pub(super) fn mark_unclean(dir: &Path) -> Result<(), StoreError> {
     files::sync_directory(&mark)
 }
 
-/// Records that the state in `dir` was closed cleanly.
-pub fn mark_closed(dir: &Path) -> Result<(), StoreError> {
-    files::remove(&dir.join(OPEN_MARKER))
+/// Returns true if the replica in `dir` has met corruption that has not been repaired.
+fn is_suspect(dir: &Path) -> bool {
+    dir.join(SUSPECT_MARKER).exists()
 }
 
 /// Opens `file`. If it is corrupt, moves it aside and returns `None`.
 fn open_or_quarantine(
     file: &StateFile,
     owner: &Owner,
-    unclean: bool,
+    is_checked: bool,
 ) -> Result<Option<SqliteState>, StoreError> {
-    match SqliteState::open(file, unclean) {
+    match SqliteState::open(file, is_checked) {
         Ok(state) if state.owner == *owner => Ok(Some(state)),
         Ok(state) => Err(foreign(&file.path, owner, &state.owner)),
         Err(error) if error.is_corruption() => {
@@ -155,10 +160,10 @@ fn quarantine(file: &StateFile) -> Result<(), StoreError> {
     // crash.
     files::publish(&file.path, &files::with_suffix(&file.path, ".corrupt"))?;
     let wal = files::with_suffix(&file.path, "-wal");
-    if wal.exists() {
+    if wal.metadata().is_ok_and(|it| it.len() > 0) {
         files::publish(&wal, &files::with_suffix(&file.path, ".corrupt-wal"))?;
     }
-    files::remove(&files::with_suffix(&file.path, "-shm"))
+    files::remove_database(&file.path)
 }
 
 /// Returns the current snapshot if its checksum is valid, and discards it otherwise.
@@ -166,7 +171,7 @@ fn valid_snapshot(snapshots: &Snapshots) -> Result<Option<Snapshot>, StoreError>
     let Some(snapshot) = snapshots.current() else { return Ok(None) };
     match snapshot.snapshot.verify() {
         Ok(()) => Ok(Some(snapshot)),
-        Err(error @ StoreError::SnapshotCorrupt { .. }) => {
+        Err(error) if is_corruption(&error) => {
             tracing::warn!("{error}");
             snapshots.discard()?;
             Ok(None)

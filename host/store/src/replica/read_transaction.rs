@@ -5,16 +5,13 @@
 //! begins. If no flush completed between those two steps, the memtables hold every write after the
 //! file's last entry. After a snapshot is installed, the next transaction uses the new file.
 
-use std::sync::Arc;
-
 use aspen_core::state::Header;
 use aspen_core::sync::Mutex;
-use aspen_core::two_phase::Locks;
 use aspen_core::view::HostError;
 use rusqlite::Connection;
 
+use super::memory_view::MemoryView;
 use crate::buffer::{LiveState, OverlayView};
-use crate::memtable::{Memtables, RecordCache};
 use crate::state::{self, PROGRESS, Progress, StateFile, StateFileError};
 use crate::types::LogId;
 
@@ -23,10 +20,7 @@ pub struct ReadTransaction {
     /// The sequence number of the state file.
     number: u64,
     db: Connection,
-    memtables: Memtables,
-    cache: RecordCache,
-    header: Header,
-    pub locks: Arc<Locks>,
+    pub memory: MemoryView,
 }
 
 impl ReadTransaction {
@@ -36,43 +30,35 @@ impl ReadTransaction {
         live: &Mutex<LiveState>,
         kept: impl Fn(&StateFile) -> Option<Connection>,
     ) -> Result<Self, HostError> {
-        let file = live.lock().file.clone();
-        let started = begin_on(&file, kept(&file));
-        let live = live.lock();
-        // The file may have been replaced before the transaction began. Its WAL may then already be
-        // deleted, and the transaction would see stale data.
-        let (file, db) = match started {
-            Ok((db, reached)) if live.file == file && reached >= live.flushed() => (file, db),
-            // Retry while holding the lock, which blocks concurrent changes.
-            _ => {
-                let file = live.file.clone();
-                let started = begin_on(&file, kept(&file));
-                let (db, _) = started.map_err(|error| HostError::new("starting a read", error))?;
-                (file, db)
-            }
+        let (file, db, live) = loop {
+            let before = live.lock();
+            let file = before.file.clone();
+            let flushed = before.flushed();
+            let cache_bytes = before.memory.reader_cache_limit();
+            drop(before);
+            let started = begin_on(&file, kept(&file), cache_bytes);
+            let live = live.lock();
+            let error = match started {
+                // The WAL of a replaced file may have been deleted before the transaction began.
+                _ if live.file != file => continue,
+                Ok((db, reached)) if reached >= live.flushed() => break (file, db, live),
+                Ok((_, reached)) if reached >= flushed => continue,
+                Ok(_) => StateFileError::Content { what: "the last flush" },
+                Err(error) => error,
+            };
+            return Err(HostError::new("starting a read", error));
         };
-        let number = file.number;
-        let memtables = live.memtables();
-        let header = live.status.header;
-        Ok(Self {
-            number,
-            db,
-            memtables,
-            cache: live.cache.clone(),
-            header,
-            locks: live.locks.clone(),
-        })
+        Ok(Self { number: file.number, db, memory: MemoryView::new(&live) })
     }
 
     /// Returns the state as of the transaction.
     pub fn view(&self) -> OverlayView<'_> {
-        let cache = Some((&self.cache, self.header.revision));
-        OverlayView { batch: None, memtables: &self.memtables, cache, db: Some(&self.db) }
+        OverlayView { db: Some(&self.db), ..self.memory.view() }
     }
 
     /// Returns the state header as of the transaction.
     pub fn header(&self) -> Header {
-        self.header
+        self.memory.header
     }
 
     /// Returns the connection, which sees only the state file and not the memtables.
@@ -93,10 +79,15 @@ impl ReadTransaction {
 fn begin_on(
     file: &StateFile,
     kept: Option<Connection>,
+    cache_bytes: u64,
 ) -> Result<(Connection, Option<LogId>), StateFileError> {
     let db = match kept {
         Some(db) => db,
-        None => state::open_read_only(&file.path)?,
+        None => {
+            let db = state::open_read_only(&file.path)?;
+            state::set_cache_size(&db, cache_bytes)?;
+            db
+        }
     };
     db.prepare_cached("BEGIN")?.execute([])?;
     let Progress { applied, .. } = state::get(&db, PROGRESS)?;

@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use aspen_core::function::Histogram;
 use aspen_core::sync::Mutex;
@@ -17,12 +17,13 @@ use tokio::sync::Notify;
 use super::call_recorder::CallRecorder;
 use super::read_transaction::ReadTransaction;
 use super::verifications::Verifications;
-use crate::buffer::LiveState;
+use crate::buffer::{LiveState, ReadLatency};
 use crate::error::chain;
 use crate::files;
-use crate::limits::IDLE_CONNECTIONS_MAX;
+use crate::memory::MemoryBudget;
+use crate::recovery::mark_suspect;
 use crate::snapshot::{Confirmation, SnapshotDue, Snapshots};
-use crate::state::{Owner, StateBytes};
+use crate::state::{Owner, StateBytes, StateFile, is_corruption};
 use crate::throttle::IoThrottle;
 
 /// The shared parts of one replica's state.
@@ -37,8 +38,14 @@ pub struct Shared {
     /// A lock that is held while a snapshot is copied from the state's file, and while the state is
     /// moved to another file.
     pub copying: Arc<tokio::sync::Mutex<()>>,
-    /// Idle read connections, each with its file number.
-    idle: Mutex<Vec<(u64, Connection)>>,
+    /// Identifies this replica's idle connections in `memory`.
+    id: u64,
+    pub memory: MemoryBudget,
+    pub latency: Arc<ReadLatency>,
+    /// True if corruption has stopped the replica.
+    pub is_corrupt: AtomicBool,
+    /// Set when the replica is being closed, to interrupt a snapshot.
+    pub is_closing: Arc<AtomicBool>,
     pub calls: CallRecorder,
     /// The number of entries applied since startup, excluding the first of the entries batched in
     /// each Raft entry. Adding this number to the applied index gives a counter that includes
@@ -65,8 +72,10 @@ impl Shared {
         throttle: IoThrottle,
     ) -> Self {
         let calls = CallRecorder::new(owner.shard);
-        let (copying, idle, verifications, snapshot_due, confirmation, changed) =
-            Default::default();
+        let id = live.lock().cache.state();
+        let memory = live.lock().memory.clone();
+        let latency = live.lock().latency.clone();
+        let (copying, verifications, snapshot_due, confirmation, changed) = Default::default();
         Self {
             dir,
             owner,
@@ -76,7 +85,11 @@ impl Shared {
             confirmation,
             live,
             copying,
-            idle,
+            id,
+            memory,
+            latency,
+            is_corrupt: AtomicBool::default(),
+            is_closing: Arc::default(),
             calls,
             batched: AtomicU64::new(0),
             flush_times: Mutex::default(),
@@ -88,10 +101,31 @@ impl Shared {
     }
 
     /// Records the error that stops the replica, unless one is already recorded.
-    pub fn fail(&self, error: &dyn std::error::Error) {
+    pub fn fail(&self, error: &(dyn std::error::Error + 'static)) {
+        // Once the replica is closed, its directory may belong to its successor.
+        if is_corruption(error) && self.failed().is_none() && !self.is_closing() {
+            // Without the marker, the corruption is detected again after the replica is reopened.
+            if let Err(error) = mark_suspect(&self.dir) {
+                tracing::warn!("{}", chain(&error));
+            }
+            self.is_corrupt.store(true, Ordering::Relaxed);
+        }
         let reason = chain(error);
         tracing::error!("{} stopped: {reason}", self.owner.shard);
         self.live.lock().status.failed.get_or_insert(reason);
+    }
+
+    /// Stops the replica if a read has found corruption.
+    pub fn checked<T>(&self, result: Result<T, HostError>) -> Result<T, HostError> {
+        result.inspect_err(|error| {
+            if is_corruption(error) && self.failed().is_none() {
+                self.fail(error);
+            }
+        })
+    }
+
+    pub fn is_closing(&self) -> bool {
+        self.is_closing.load(Ordering::Relaxed)
     }
 
     /// Returns the reason that the replica stopped, or `None` if it has not failed.
@@ -114,33 +148,38 @@ impl Shared {
 
     /// Begins to read the live state, on an idle connection if there is one.
     pub fn begin_read(&self) -> Result<ReadTransaction, HostError> {
-        ReadTransaction::begin(&self.live, |file| self.take_idle(file.number))
+        self.begin(|file| self.memory.take_connection((self.id, file.number)))
     }
 
     /// Begins a read of the live state on a dedicated connection.
     pub fn begin_dedicated_read(&self) -> Result<ReadTransaction, HostError> {
-        ReadTransaction::begin(&self.live, |_| None)
+        self.begin(|_| None)
+    }
+
+    fn begin(
+        &self,
+        kept: impl Fn(&StateFile) -> Option<Connection>,
+    ) -> Result<ReadTransaction, HostError> {
+        // A repair may reuse the file's name.
+        if self.is_corrupt.load(Ordering::Relaxed) {
+            return Err(HostError::new("starting a read", "the replica's state is corrupt"));
+        }
+        self.checked(ReadTransaction::begin(&self.live, kept))
     }
 
     /// Ends a read and keeps the connection for reuse, unless the state file has been replaced.
     pub fn end_read(&self, transaction: ReadTransaction) -> Result<(), HostError> {
         let (number, db) = transaction.end()?;
         let live = self.live.lock();
-        let mut idle = self.idle.lock();
-        if number == live.file.number && idle.len() < IDLE_CONNECTIONS_MAX {
-            idle.push((number, db));
+        if number == live.file.number && !self.is_closing() {
+            let evicted = self.memory.keep_connection((self.id, number), db);
+            drop((live, evicted));
         }
         Ok(())
     }
 
     /// Closes the idle connections.
     pub fn close_idle(&self) {
-        self.idle.lock().clear();
-    }
-
-    fn take_idle(&self, number: u64) -> Option<Connection> {
-        let mut idle = self.idle.lock();
-        idle.retain(|(of, _)| *of == number);
-        idle.pop().map(|(_, db)| db)
+        self.memory.close_connections(self.id);
     }
 }

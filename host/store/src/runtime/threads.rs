@@ -8,6 +8,7 @@
 //! Out of scope: timers, sockets and work stealing. Workers wait on channels, and the pool is
 //! small.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
@@ -15,12 +16,20 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::{self, Thread};
 
-use aspen_core::sync::Mutex;
+use aspen_core::sync::{Mutex, MutexGuard};
 use async_task::Runnable;
 
-/// The threads and their run queue.
-#[derive(Debug, Default)]
-pub struct Threads(Mutex<State>);
+use crate::limits::SPARE_THREADS_MAX;
+
+/// The threads and their run queue. Threads start when needed, and run until the process exits.
+pub struct Threads {
+    name: &'static str,
+    stack_bytes: usize,
+    /// The number of threads that run at a time, excluding those that wait for a slow disk.
+    limit: usize,
+    begin: Box<dyn Fn() + Send + Sync>,
+    state: Mutex<State>,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -28,27 +37,57 @@ struct State {
     woken: VecDeque<Runnable>,
     /// Idle threads, in the order they were parked.
     asleep: Vec<Thread>,
+    started: usize,
+    /// The number of threads inside [`waiting_for_disk`].
+    waiting: usize,
+}
+
+/// Counts a thread as waiting until it is dropped.
+struct Waiting(Arc<Threads>);
+
+thread_local! {
+    /// The pool of this thread, unless the thread is waiting.
+    static CURRENT: Cell<Option<Arc<Threads>>> = const { Cell::new(None) };
+}
+
+/// Runs `work`, which mostly waits. If this is a pool's thread, a spare thread takes its place in
+/// the meantime, like a compensation thread in Java's `ForkJoinPool`.
+pub fn waiting_for_disk<T>(work: impl FnOnce() -> T) -> T {
+    let _waiting = CURRENT.take().map(|threads| {
+        let mut state = threads.state.lock();
+        state.waiting += 1;
+        threads.wake_thread(state);
+        Waiting(threads)
+    });
+    work()
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.state.lock().waiting -= 1;
+        CURRENT.set(Some(self.0.clone()));
+    }
+}
+
+impl State {
+    fn running(&self) -> usize {
+        self.started - self.asleep.len() - self.waiting.min(SPARE_THREADS_MAX)
+    }
 }
 
 impl Threads {
-    /// Starts named threads, each of which calls `begin` first. They run until the process exits.
+    /// Creates a pool whose threads call `begin` first.
     pub fn start(
-        name: &str,
-        threads: usize,
+        name: &'static str,
+        limit: usize,
         stack_bytes: usize,
-        begin: impl Fn() + Clone + Send + 'static,
+        begin: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<Arc<Threads>> {
-        let shared = Arc::new(Threads::default());
-        for _ in 0..threads {
-            let shared = shared.clone();
-            let begin = begin.clone();
-            let thread = thread::Builder::new().name(name.to_string()).stack_size(stack_bytes);
-            thread.spawn(move || {
-                begin();
-                shared.work()
-            })?;
-        }
-        Ok(shared)
+        let begin = Box::new(begin);
+        let threads =
+            Arc::new(Threads { name, stack_bytes, limit, begin, state: Mutex::default() });
+        threads.add_thread(&mut threads.state.lock())?;
+        Ok(threads)
     }
 
     /// Runs a worker on the threads.
@@ -59,23 +98,41 @@ impl Threads {
         runnable.schedule();
     }
 
-    fn wake(&self, runnable: Runnable) {
-        let mut state = self.0.lock();
+    fn wake(self: &Arc<Self>, runnable: Runnable) {
+        let mut state = self.state.lock();
         state.woken.push_back(runnable);
-        let thread = state.asleep.pop();
-        drop(state);
-        if let Some(thread) = thread {
+        self.wake_thread(state);
+    }
+
+    fn wake_thread(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        if state.woken.is_empty() || state.running() >= self.limit {
+            return;
+        }
+        if let Some(thread) = state.asleep.pop() {
+            drop(state);
             thread.unpark();
+        } else {
+            // After a failure, an existing thread runs the worker later.
+            let _: io::Result<()> = self.add_thread(&mut state);
         }
     }
 
-    fn work(&self) {
+    fn add_thread(self: &Arc<Self>, state: &mut State) -> io::Result<()> {
+        let threads = self.clone();
+        let thread = thread::Builder::new().name(self.name.into()).stack_size(self.stack_bytes);
+        thread.spawn(move || threads.work()).map(|_| state.started += 1)
+    }
+
+    fn work(self: Arc<Self>) {
+        (self.begin)();
+        CURRENT.set(Some(self.clone()));
         let this = thread::current();
         loop {
-            let mut state = self.0.lock();
+            let mut state = self.state.lock();
             // Wakeups can be spurious.
             state.asleep.retain(|thread| thread.id() != this.id());
-            let Some(runnable) = state.woken.pop_front() else {
+            let may_run = state.running() <= self.limit;
+            let Some(runnable) = state.woken.pop_front_if(|_| may_run) else {
                 state.asleep.push(this.clone());
                 drop(state);
                 thread::park();
@@ -148,6 +205,16 @@ mod tests {
         for _ in 0..WORKERS {
             ended.recv_timeout(LONG).unwrap();
         }
+    }
+
+    #[test]
+    fn storage_worker_that_waits_for_the_disk_does_not_delay_others() {
+        let threads = Threads::start("test", 1, 1 << 20, || ()).unwrap();
+        let (release, released) = mpsc::channel();
+        let (done, ended) = mpsc::channel();
+        threads.spawn(async move { done.send(waiting_for_disk(|| released.recv())).unwrap() });
+        threads.spawn(async move { release.send(()).unwrap() });
+        assert_eq!(ended.recv_timeout(LONG), Ok(Ok(())));
     }
 
     #[test]

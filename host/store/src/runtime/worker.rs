@@ -17,16 +17,16 @@ use tokio::sync::oneshot;
 
 use super::supervisor::supervised;
 
-/// A thread pool for workers. An apply worker may wait for a flush or prefetch worker; no other
-/// worker may wait for a pooled worker.
+/// A thread pool for workers. An apply worker may wait for a flush worker, and either may wait for
+/// a reader. No other worker may wait for a pooled worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pool {
     /// Applies entries.
     Apply,
     /// Flushes memtables.
     Flush,
-    /// Reads records before apply needs them.
-    Prefetch,
+    /// Reads from disk for requests, and ahead of apply and flushes.
+    Read,
     /// Runs functions that are not invoked by a log entry, and computes state hashes.
     Background,
 }
@@ -61,6 +61,30 @@ impl Worker {
             Some(ended) => ended.await.is_ok(),
             None => true,
         }
+    }
+}
+
+/// Runs blocking reads on the reader pool. They are skipped if this future is dropped while they
+/// are still queued.
+pub async fn on_reader<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let (sender, result) = oneshot::channel();
+    let job = async move {
+        if !sender.is_closed() {
+            drop(sender.send(work()));
+        }
+    };
+    Pool::Read.spawn(job)?.join().await;
+    result.await.map_err(|_| io::Error::other("panic while reading"))
+}
+
+/// Runs `work`. If the disk `is_slow`, the other workers of this thread's pool do not wait for it.
+pub fn using_disk<T>(is_slow: bool, work: impl FnOnce() -> T) -> T {
+    match is_slow {
+        #[cfg(not(madsim))]
+        true if POOL.get() != Some(Pool::Read) => super::threads::waiting_for_disk(work),
+        _ => work(),
     }
 }
 
@@ -146,11 +170,16 @@ impl Pool {
                 let (name, stack_bytes) = match self {
                     Pool::Apply => ("aspen-apply", limits::APPLY_STACK_BYTES),
                     Pool::Flush => ("aspen-flush", limits::FLUSH_STACK_BYTES),
-                    Pool::Prefetch => ("aspen-prefetch", limits::FLUSH_STACK_BYTES),
+                    Pool::Read => ("aspen-read", limits::FLUSH_STACK_BYTES),
                     Pool::Background => ("aspen-backg", limits::APPLY_STACK_BYTES),
                 };
                 let cores = thread::available_parallelism().map_or(1, usize::from);
-                let count = (limits::POOL_THREADS_PER_CORE * cores).max(limits::POOL_THREADS_MIN);
+                let least = if self == Pool::Read {
+                    limits::READER_THREADS
+                } else {
+                    limits::POOL_THREADS_MIN
+                };
+                let count = (limits::POOL_THREADS_PER_CORE * cores).max(least);
                 none.insert(Threads::start(name, count, stack_bytes, move || POOL.set(Some(self)))?)
             }
         };

@@ -22,7 +22,7 @@ use snafu::{ResultExt, ensure};
 use super::checksum::{Checksum, DATABASE_HEADER_BYTES, database_bytes};
 use crate::error::{FileSnafu, SnapshotCorruptSnafu, StoreError, state_error};
 use crate::files;
-use crate::limits::{SNAPSHOT_CHUNK_BYTES, UNSYNCED_BYTES_MAX};
+use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_REORDER_BYTES, UNSYNCED_BYTES_MAX};
 use crate::state;
 use crate::state::segments::{self, Extent, SegmentPin};
 use crate::throttle::IoThrottle;
@@ -95,6 +95,14 @@ impl SnapshotFile {
     pub(crate) fn read_checked(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StoreError> {
         let chunk = self.read_chunk(offset, bytes_max)?;
         let (length, checksum) = &mut *self.checked.lock();
+        // Concurrent reads can finish out of order.
+        while (1..=SNAPSHOT_REORDER_BYTES).contains(&offset.min(self.bytes).saturating_sub(*length))
+        {
+            let gap = SNAPSHOT_CHUNK_BYTES.min((offset - *length) as usize);
+            let earlier = self.read_chunk(*length, gap)?;
+            checksum.update(&earlier);
+            *length += earlier.len() as u64;
+        }
         if *length == offset {
             checksum.update(&chunk);
             *length += chunk.len() as u64;
@@ -167,6 +175,11 @@ impl SnapshotFile {
         })?;
         self.expect(found)?;
         files::sync(to)
+    }
+
+    /// Returns a handle with its own running checksum.
+    pub(crate) fn unchecked(self) -> Self {
+        Self { checked: Arc::default(), ..self }
     }
 
     /// Returns the same file under a new name.

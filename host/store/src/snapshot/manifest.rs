@@ -1,7 +1,8 @@
 //! The manifest of the current snapshot: its files, the checksum, the last entry and the Raft
 //! membership.
 //!
-//! Guarantees that the manifest is replaced atomically, by a rename.
+//! Guarantees that the manifest is replaced atomically, by a rename. The file ends with the
+//! SeaHash of its content, in 8 bytes, little-endian.
 
 use std::path::Path;
 
@@ -45,7 +46,11 @@ pub fn write(dir: &Path, snapshot: &Snapshot) -> Result<(), StoreError> {
     let checksum = *checksum;
     let meta = snapshot.meta.clone();
     let manifest = SnapshotManifest { file, bytes, checksum, meta, extents: extents.to_vec() };
-    files::replace(&dir.join(NAME), &aspen_core::codec::encode(&manifest))
+    let content = aspen_core::codec::encode(&manifest);
+    files::replace(
+        &dir.join(NAME),
+        &[&content[..], &seahash::hash(&content).to_le_bytes()].concat(),
+    )
 }
 
 /// Returns the snapshot in directory `dir`, or the reason why it cannot be used.
@@ -54,8 +59,13 @@ pub fn read(dir: &Path) -> Result<Option<Snapshot>, Box<dyn std::error::Error>> 
     if !path.exists() {
         return Ok(None);
     }
+    let stored = std::fs::read(&path)?;
+    let (content, _) = stored
+        .split_last_chunk()
+        .filter(|(content, hash)| seahash::hash(content).to_le_bytes() == **hash)
+        .ok_or("checksum mismatch in the manifest")?;
     let SnapshotManifest { file, bytes, checksum, meta, extents } =
-        aspen_core::codec::decode(&std::fs::read(&path)?)?;
+        aspen_core::codec::decode(content)?;
     let file = SnapshotFile::open(&dir.join(file), bytes, checksum, extents)?;
     Ok(Some(Snapshot { meta, snapshot: file }))
 }

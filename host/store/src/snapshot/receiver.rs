@@ -17,6 +17,7 @@ use crate::error::{FileSnafu, SnapshotCorruptSnafu, StoreError};
 use crate::files;
 use crate::limits::UNSYNCED_BYTES_MAX;
 use crate::runtime::Runtime;
+use crate::space::DiskSpace;
 
 /// A snapshot that is being received.
 #[derive(Debug)]
@@ -33,6 +34,12 @@ pub struct SnapshotReceiver {
 impl SnapshotReceiver {
     /// Starts receiving a snapshot of this length and checksum into file `path`.
     pub(crate) fn new(path: PathBuf, bytes: u64, checksum: [u8; 32]) -> Result<Self, StoreError> {
+        // Installing the snapshot copies it. The sender retries, and the replica keeps running.
+        let disk = DiskSpace::of(files::directory_of(&path));
+        if disk.is_some_and(|disk| !disk.fits(bytes.saturating_mul(2))) {
+            let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
+            return Err(full).context(FileSnafu { what: "creating", path: &path });
+        }
         let file = File::create(&path).context(FileSnafu { what: "creating", path: &path })?;
         let hash = Checksum::default();
         Ok(Self { path, file: Some(file), bytes, checksum, received: 0, synced: 0, hash })

@@ -17,6 +17,8 @@
 //! [`crate::ShardLog::fit`]).
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use aspen_core::sync::Mutex;
 
@@ -93,15 +95,21 @@ impl Snapshots {
 
     /// Takes a consistent copy of the state file `from` without blocking flushes. The copy is
     /// complete and synced, but is not yet the current snapshot.
-    pub(crate) fn build(&self, from: &Path, throttle: &IoThrottle) -> Result<Snapshot, StoreError> {
+    pub(crate) fn build(
+        &self,
+        from: &Path,
+        throttle: &IoThrottle,
+        is_interrupted: Arc<AtomicBool>,
+    ) -> Result<Snapshot, StoreError> {
         // Pin all segments, because the ones that the copy refers to are not known until the copy
         // is complete.
         let _all = self.pins.pin_all();
         let path = self.fresh("snapshot");
         let failed = || state_error("creating a snapshot", from);
         let mut db = state::open_read_only(from).map_err(failed())?;
-        let meta = state::copy(&mut db, &path, throttle, || false)
-            .and_then(|()| state::close(db).and_then(|()| read_meta(&path)).map_err(failed()));
+        let meta =
+            state::copy(&mut db, &path, throttle, move || is_interrupted.load(Ordering::Relaxed))
+                .and_then(|()| state::close(db).and_then(|()| read_meta(&path)).map_err(failed()));
         if meta.is_err() {
             // Remove the partial copy so that a full disk does not stay full.
             files::remove(&path)?;

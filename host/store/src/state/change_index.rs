@@ -23,7 +23,7 @@ use snafu::{ResultExt, ensure};
 
 use super::error::{CheckSnafu, RowFormatSnafu, StateFileError};
 use super::meta::{self, PROGRESS, Progress};
-use super::row::{compare, execute, first_row, number, sum};
+use super::row::{execute, first_row, number};
 use super::segments::{self, Extent, SegmentWriter};
 use crate::error::StoreError;
 use crate::limits::CHANGE_ROW_BYTES;
@@ -155,6 +155,16 @@ pub fn check(db: &Connection, dir: &Path) -> Result<(), StateFileError> {
     scan(db, 0, |block| block.read(dir).map(|_| true))
 }
 
+/// Checks the first block after `revision`. Returns its last revision and its size.
+pub fn check_after(
+    db: &Connection,
+    dir: &Path,
+    revision: u64,
+) -> Result<Option<(u64, usize)>, StateFileError> {
+    let block = find(db, AFTER, [revision.cast_signed()])?;
+    block.map(|block| Ok((block.last, block.read(dir)?.len()))).transpose()
+}
+
 /// Returns the used part of each segment, and calls `visit` with the hash of each block.
 pub fn extents(db: &Connection, mut visit: impl FnMut(u64)) -> Result<Vec<Extent>, StateFileError> {
     let mut extents: Vec<Extent> = vec![];
@@ -209,16 +219,12 @@ impl Block {
     fn load(row: &Row<'_>) -> Result<Self, StateFileError> {
         let column = |at| number(row, at);
         let extent = Extent { segment: column(2)?, start: column(3)?, bytes: column(4)? };
-        let block = Self { last: column(0)?, time: column(1)?, extent, hash: column(5)? };
-        compare(row, 6, &sum(&[], &block.columns()))?;
-        Ok(block)
+        Ok(Self { last: column(0)?, time: column(1)?, extent, hash: column(5)? })
     }
 
     fn store(&self, db: &Connection) -> Result<(), StateFileError> {
-        let sql = "INSERT OR REPLACE INTO changes VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
-        let columns = self.columns();
-        let row = columns.into_iter().map(u64::cast_signed).chain([sum(&[], &columns)]);
-        execute(db, sql, params_from_iter(row))
+        let sql = "INSERT OR REPLACE INTO changes VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
+        execute(db, sql, params_from_iter(self.columns().map(u64::cast_signed)))
     }
 
     fn read(&self, dir: &Path) -> Result<Vec<u8>, StateFileError> {

@@ -1,4 +1,4 @@
-//! Checks an entire state for corruption, after an unclean shutdown or on request.
+//! Checks an entire state for corruption, before a repair or on request.
 
 use std::path::Path;
 
@@ -7,11 +7,12 @@ use aspen_core::key::KeyRange;
 use aspen_core::view::{Components, HostError, View};
 use rusqlite::Connection;
 
-use super::change_index;
 use super::error::{CheckSnafu, StateFileError};
 use super::meta::{OWNER, Owner, PROGRESS, Progress, get};
+use super::resident_store::ResidentStore;
 use super::schema;
 use super::view::SqliteView;
+use super::{change_index, checkpoint_marker};
 use crate::files::directory_of;
 
 /// Checks the file at `path` and its change log for corruption without modifying them. Returns its
@@ -20,7 +21,8 @@ pub fn examine(path: &Path) -> Result<(Owner, Progress), StateFileError> {
     let db = schema::open_read_only(path)?;
     check(&db)?;
     change_index::check(&db, directory_of(path))?;
-    let found = (get(&db, OWNER)?, get(&db, PROGRESS)?);
+    let found: (Owner, Progress) = (get(&db, OWNER)?, get(&db, PROGRESS)?);
+    checkpoint_marker::check(&db, path, found.1.applied)?;
     schema::close(db)?;
     Ok(found)
 }
@@ -33,10 +35,16 @@ pub fn check(db: &Connection) -> Result<(), StateFileError> {
     if report != "ok" {
         return CheckSnafu { report }.fail();
     }
-    let view = SqliteView(db);
-    let rows = view.scan(&KeyRange::stored(), false, &mut |_, _| true);
-    let others = || view.aliases().and_then(|_| check_components(db));
-    rows.and_then(|()| others()).map_err(|fault| StateFileError::of_row(&fault))
+    let rows = SqliteView(db).scan(&KeyRange::stored(), false, &mut |_, _| true);
+    rows.map_err(|fault| StateFileError::of_row(&fault))?;
+    check_small_tables(db)
+}
+
+/// Reads everything except the records and the change log.
+pub fn check_small_tables(db: &Connection) -> Result<(), StateFileError> {
+    ResidentStore::load(db)?;
+    let read = SqliteView(db).aliases().and_then(|_| check_components(db));
+    read.map_err(|fault| StateFileError::of_row(&fault))
 }
 
 /// Reads every component. Reading a component verifies its hash.

@@ -3,6 +3,9 @@
 //! Distinguishes corruption, which triggers a rebuild, from I/O failures and from files that this
 //! binary must not modify.
 
+use std::error::Error;
+use std::io;
+
 use aspen_core::codec::{CodecError, FORMAT_REMEDY};
 use aspen_core::view::HostError;
 use rusqlite::ErrorCode;
@@ -15,7 +18,8 @@ use crate::error::{StoreError, chain};
 #[snafu(visibility(pub(super)))]
 pub enum StateFileError {
     /// SQLite returned an error.
-    #[snafu(display("{source}"), context(false))]
+    #[snafu(display("{}{source}", if is_corruption(source) { "a page is corrupt: " } else { "" }))]
+    #[snafu(context(false))]
     Sqlite { source: rusqlite::Error },
     /// A change log segment could not be read or written.
     #[snafu(display("{}", chain(error)))]
@@ -45,7 +49,7 @@ impl From<StoreError> for StateFileError {
 impl StateFileError {
     /// Creates a corruption error for an unreadable row.
     pub fn of_row(fault: &HostError) -> Self {
-        let report = std::error::Error::source(fault).map(ToString::to_string);
+        let report = fault.source().map(ToString::to_string);
         Self::Check { report: report.unwrap_or_default() }
     }
 
@@ -64,4 +68,22 @@ impl StateFileError {
             }
         }
     }
+}
+
+/// Returns true if an error or one of its causes reports a corrupt state or snapshot.
+pub fn is_corruption(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |it| (*it).source()).any(|it| {
+        let code = it.downcast_ref().and_then(rusqlite::Error::sqlite_error_code);
+        matches!(code, Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
+            || matches!(it.downcast_ref(), Some(StoreError::SnapshotCorrupt { .. }))
+            || it.downcast_ref().is_some_and(StoreError::is_missing_data)
+            || it.downcast_ref().is_some_and(StateFileError::is_corruption)
+            || it.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::InvalidData)
+    })
+}
+
+/// Converts an error for openraft, which keeps only the message. Preserves [`is_corruption`].
+pub fn to_io_error(context: &str, error: &(dyn Error + 'static)) -> io::Error {
+    let kind = if is_corruption(error) { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
+    io::Error::new(kind, format!("{context}{}", chain(error)))
 }

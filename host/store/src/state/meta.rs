@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::StateFileError;
 use super::records::write_row;
-use super::row::{compare, first_row, sum};
+use super::row::first_row;
 use crate::error::Identity;
 use crate::types::LogId;
 
@@ -40,14 +40,12 @@ pub struct Progress {
 
 /// Reads a row.
 pub fn get<T: DeserializeOwned>(db: &Connection, name: &'static str) -> Result<T, StateFileError> {
-    let value = first_row(db, "SELECT value, sum FROM meta WHERE name = ?1", [name], |row| {
-        let value: Vec<u8> = row.get(0)?;
-        compare(row, 1, &sum(&[name.as_bytes(), &value], &[]))?;
-        Ok(value)
+    let value = first_row(db, "SELECT value FROM meta WHERE name = ?1", [name], |row| {
+        Ok(row.get::<_, Vec<u8>>(0)?)
     })?;
     let value = value.ok_or(StateFileError::Content { what: name })?;
     aspen_core::codec::decode(&value).map_err(|source| match source {
-        // The checksum matches, so the row is not corrupt.
+        // The page checksum matches, so the row is not corrupt.
         CodecError::Format { .. } => StateFileError::RowFormat { source },
         _ => StateFileError::Content { what: name },
     })

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use rusqlite::{Connection, ToSql};
 
 use super::error::StateFileError;
-use super::row::{execute, record_sum, sum};
+use super::row::execute;
 use crate::limits::{FLUSH_CHARGE_BYTES, INLINE_BYTES_MAX};
 use crate::throttle::{IoThrottle, Yielder};
 
-const SET: &str = "INSERT OR REPLACE INTO kv VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
+const SET: &str = "INSERT OR REPLACE INTO kv VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
 
 const SET_LARGE: &str = "INSERT INTO large VALUES (?1, ?2)
     ON CONFLICT (key) DO UPDATE SET value = excluded.value";
@@ -56,7 +56,6 @@ pub fn write<'a>(
                 record.create_revision.get().cast_signed(),
                 record.mod_revision.get().cast_signed(),
                 record.lease.get().cast_signed(),
-                record_sum(key, record),
             ))?,
             None => remove.execute([key])?,
         };
@@ -80,18 +79,18 @@ pub fn write_component(
     }
 }
 
-/// Stores or deletes a row of a table whose columns are an id, a blob and their checksum. `column`
+/// Stores or deletes a row of a table whose columns are an id and a blob. `column`
 /// is the name of the id column.
 pub fn write_row(
     db: &Connection,
     table: &str,
     column: &str,
-    id: impl ToSql + AsRef<[u8]>,
+    id: impl ToSql,
     row: Option<Bytes>,
 ) -> Result<(), StateFileError> {
     let Some(row) = row else {
         return execute(db, &format!("DELETE FROM {table} WHERE {column} = ?1"), [&id]);
     };
-    let sql = format!("INSERT OR REPLACE INTO {table} VALUES (?1, ?2, ?3)");
-    execute(db, &sql, (&id, &row[..], sum(&[id.as_ref(), &row], &[])))
+    let sql = format!("INSERT OR REPLACE INTO {table} VALUES (?1, ?2)");
+    execute(db, &sql, (&id, &row[..]))
 }

@@ -11,7 +11,6 @@ use aspen_core::ids::{LeaseId, Owner, Revision, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::state::{LeaseImage, Leases, Resident, ResidentChanges, Tombstones};
 use aspen_core::two_phase::LockChange;
-use aspen_core::view::View;
 use bytes::Bytes;
 use rusqlite::Connection;
 use serde::de::DeserializeOwned;
@@ -19,9 +18,8 @@ use serde::de::DeserializeOwned;
 use super::error::StateFileError;
 use super::meta::{self, CHANGE_LOG, HORIZON};
 use super::records::write_row;
-use super::row::{blob, compare, corrupt, execute, number, sum};
+use super::row::{blob, corrupt, execute, number};
 use super::session_store::SessionStore;
-use super::view::SqliteView;
 
 /// The bookkeeping needed to persist changes.
 #[derive(Debug, Default)]
@@ -66,9 +64,8 @@ impl ResidentStore {
             let key = key.as_bytes();
             match removed {
                 Some(revision) => {
-                    let sql = "INSERT OR REPLACE INTO tombstone VALUES (?1, ?2, ?3)";
-                    let sum = sum(&[key], &[revision.get()]);
-                    execute(db, sql, (key, revision.get().cast_signed(), sum))?
+                    let sql = "INSERT OR REPLACE INTO tombstone VALUES (?1, ?2)";
+                    execute(db, sql, (key, revision.get().cast_signed()))?
                 }
                 None => execute(db, "DELETE FROM tombstone WHERE key = ?1", [key])?,
             };
@@ -104,19 +101,14 @@ fn store_lease(
     let Some(image) = image else { return execute(db, "DELETE FROM lease WHERE id = ?1", [id]) };
     let [ttl_ms, due, owner] =
         [image.ttl_ms, image.due.get(), image.owner.get()].map(u64::cast_signed);
-    let sql = "INSERT OR REPLACE INTO lease VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
-    execute(db, sql, (id, ttl_ms, due, image.is_private, owner, lease_sum(&image)))
-}
-
-fn lease_sum(image: &LeaseImage) -> i64 {
-    let LeaseImage { lease, ttl_ms, due, is_private, owner } = *image;
-    sum(&[], &[lease.get(), ttl_ms, due.get(), is_private.into(), owner.get()])
+    let sql = "INSERT OR REPLACE INTO lease VALUES (?1, ?2, ?3, ?4, ?5)";
+    execute(db, sql, (id, ttl_ms, due, image.is_private, owner))
 }
 
 fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
     let mut leases = Leases::default();
     let mut statement =
-        db.prepare("SELECT id, ttl_ms, due, is_private, owner, sum FROM lease ORDER BY id")?;
+        db.prepare("SELECT id, ttl_ms, due, is_private, owner FROM lease ORDER BY id")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let lease = LeaseId::new(number(row, 0)?);
@@ -124,18 +116,15 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
         let due = Timestamp::new(number(row, 2)?);
         let owner = Owner::new(number(row, 4)?);
         let image = LeaseImage { lease, ttl_ms, due, is_private: row.get(3)?, owner };
-        compare(row, 5, &lease_sum(&image))?;
         leases.restore(image);
     }
-    // Index entries have no checksum, so each one is compared with its record.
     let sql = "SELECT key, lease FROM kv INDEXED BY kv_lease WHERE lease != 0 ORDER BY lease, key";
     let mut statement = db.prepare(sql)?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let key = Key::new(blob(row, 0)?).map_err(corrupt)?;
         let lease = LeaseId::new(number(row, 1)?);
-        let record = SqliteView(db).get(&key).map_err(|fault| StateFileError::of_row(&fault))?;
-        if leases.get(lease).is_none() || record.is_none_or(|record| record.lease != lease) {
+        if leases.get(lease).is_none() {
             return Err(StateFileError::Content { what: "a key's lease" });
         }
         leases.attach(lease, &key);
@@ -150,12 +139,11 @@ fn load_of<I: DeserializeOwned, T: DeserializeOwned>(
     column: &str,
     mut restore: impl FnMut(I, T),
 ) -> Result<(), StateFileError> {
-    let sql = format!("SELECT {column}, row, sum FROM {table} ORDER BY {column}");
+    let sql = format!("SELECT {column}, row FROM {table} ORDER BY {column}");
     let mut statement = db.prepare(&sql)?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let (id, content): (Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?);
-        compare(row, 2, &sum(&[&id, &content], &[]))?;
         let invalid = |_| StateFileError::Content { what: table };
         restore(decode(&id).map_err(invalid)?, decode(&content).map_err(invalid)?);
     }
@@ -164,12 +152,11 @@ fn load_of<I: DeserializeOwned, T: DeserializeOwned>(
 
 fn load_tombstones(db: &Connection) -> Result<Tombstones, StateFileError> {
     let mut tombstones = Tombstones::default();
-    let mut statement = db.prepare("SELECT key, revision, sum FROM tombstone ORDER BY key")?;
+    let mut statement = db.prepare("SELECT key, revision FROM tombstone ORDER BY key")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let key = Key::new(blob(row, 0)?).map_err(corrupt)?;
         let revision = number(row, 1)?;
-        compare(row, 2, &sum(&[key.as_bytes()], &[revision]))?;
         tombstones.restore(key, Revision::new(revision));
     }
     tombstones.compact(meta::get(db, HORIZON)?);

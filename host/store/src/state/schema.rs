@@ -13,55 +13,54 @@ use std::time::Duration;
 use aspen_core::ids::Revision;
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{ChangeLog, Header};
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, FileControl, OpenFlags};
 
 use super::error::StateFileError;
 use super::meta::{CHANGE_LOG, HORIZON, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress, put};
-use crate::error::{StoreError, state_error};
-use crate::limits::{STATE_PAGE_CACHE_KIB, STATEMENTS_MAX};
+use super::vfs::{CHECKSUM_BYTES, PAGE_BYTES, checksum_vfs};
+use crate::limits::STATEMENTS_MAX;
 use crate::types::StoredMembership;
 
 /// "ASPN", which identifies the database to tools such as `file`.
 const APPLICATION_ID: i32 = 0x4153_504e;
 
 /// The schema's format version.
-const FORMAT: i32 = 1;
+const FORMAT: i32 = 2;
 
 /// Reads use the `record` view, which joins `kv` with the values in `large`.
 const TABLES: &str = "
     CREATE TABLE kv (key BLOB PRIMARY KEY, value BLOB, version INTEGER NOT NULL,
         create_revision INTEGER NOT NULL, mod_revision INTEGER NOT NULL,
-        lease INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
+        lease INTEGER NOT NULL) STRICT, WITHOUT ROWID;
     CREATE TABLE large (key BLOB PRIMARY KEY, value BLOB NOT NULL) STRICT;
     CREATE VIEW record AS SELECT key,
         coalesce(value, (SELECT large.value FROM large WHERE large.key = kv.key)) AS value,
-        version, create_revision, mod_revision, lease, sum FROM kv;
+        version, create_revision, mod_revision, lease FROM kv;
     CREATE INDEX kv_lease ON kv (lease) WHERE lease != 0;
     CREATE TABLE lease (id INTEGER PRIMARY KEY, ttl_ms INTEGER NOT NULL, due INTEGER NOT NULL,
-        is_private INTEGER NOT NULL, owner INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT;
-    CREATE TABLE tombstone (key BLOB PRIMARY KEY, revision INTEGER NOT NULL,
-        sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
-    CREATE TABLE prepared (txn BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;
-    CREATE TABLE decision (txn BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;
-    CREATE TABLE upload (id BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;
+        is_private INTEGER NOT NULL, owner INTEGER NOT NULL) STRICT;
+    CREATE TABLE tombstone (key BLOB PRIMARY KEY, revision INTEGER NOT NULL) STRICT, WITHOUT ROWID;
+    CREATE TABLE prepared (txn BLOB PRIMARY KEY, row BLOB NOT NULL) STRICT;
+    CREATE TABLE decision (txn BLOB PRIMARY KEY, row BLOB NOT NULL) STRICT;
+    CREATE TABLE upload (id BLOB PRIMARY KEY, row BLOB NOT NULL) STRICT;
     CREATE TABLE component (hash BLOB PRIMARY KEY, bytes BLOB NOT NULL) STRICT;
-    CREATE TABLE alias (name TEXT PRIMARY KEY, row BLOB NOT NULL,
-        sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
+    CREATE TABLE alias (name TEXT PRIMARY KEY, row BLOB NOT NULL) STRICT, WITHOUT ROWID;
     CREATE TABLE session (id INTEGER PRIMARY KEY, caller BLOB NOT NULL, used INTEGER NOT NULL,
-        floor INTEGER NOT NULL, owner INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT;
-    CREATE TABLE outcome (id INTEGER PRIMARY KEY, outcomes BLOB NOT NULL,
-        sum INTEGER NOT NULL) STRICT;
-    CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB NOT NULL,
-        sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
+        floor INTEGER NOT NULL, owner INTEGER NOT NULL) STRICT;
+    CREATE TABLE outcome (id INTEGER PRIMARY KEY, outcomes BLOB NOT NULL) STRICT;
+    CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB NOT NULL) STRICT, WITHOUT ROWID;
     CREATE TABLE changes (last INTEGER PRIMARY KEY, time INTEGER NOT NULL,
         segment INTEGER NOT NULL, start INTEGER NOT NULL, bytes INTEGER NOT NULL,
-        hash INTEGER NOT NULL, sum INTEGER NOT NULL) STRICT;
-    CREATE TABLE quota (prefix BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;
-    CREATE TABLE catalog (id BLOB PRIMARY KEY, row BLOB NOT NULL, sum INTEGER NOT NULL) STRICT;";
+        hash INTEGER NOT NULL) STRICT;
+    CREATE TABLE quota (prefix BLOB PRIMARY KEY, row BLOB NOT NULL) STRICT;
+    CREATE TABLE catalog (id BLOB PRIMARY KEY, row BLOB NOT NULL) STRICT;";
 
 /// Creates an empty state at `path`, which must not exist.
 pub fn create(path: &Path, owner: &Owner, router: ShardRouter) -> Result<(), StateFileError> {
     let db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
+    db.pragma_update(None, "page_size", PAGE_BYTES as i64)?;
+    db.file_control(Some(c"main"), FileControl::ReserveBytes(&mut (CHECKSUM_BYTES as i32)))?;
     db.execute_batch("BEGIN")?;
     db.execute_batch(TABLES)?;
     db.pragma_update(None, "application_id", APPLICATION_ID)?;
@@ -97,7 +96,8 @@ pub fn open(path: &Path) -> Result<Connection, StateFileError> {
     // Truncate the WAL after a checkpoint, so that its length reflects the amount of data not yet
     // checkpointed.
     db.pragma_update(None, "journal_size_limit", 0)?;
-    db.pragma_update(None, "cache_size", -STATE_PAGE_CACHE_KIB)?;
+    // Every checkpoint needs a marker.
+    db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
     Ok(db)
 }
 
@@ -121,13 +121,9 @@ pub fn check_format(db: &Connection) -> Result<(), StateFileError> {
     if format == FORMAT { Ok(()) } else { Err(StateFileError::Format { format, expected: FORMAT }) }
 }
 
-/// Opens a read connection for the apply worker, with a page cache large enough for the interior
-/// B-tree pages of a few million keys.
-pub fn open_for_apply(path: &Path) -> Result<Connection, StoreError> {
-    let db = open_read_only(path).map_err(state_error("opening", path))?;
-    db.pragma_update(None, "cache_size", -STATE_PAGE_CACHE_KIB)
-        .map_err(state_error("opening", path))?;
-    Ok(db)
+/// Limits a connection's page cache.
+pub fn set_cache_size(db: &Connection, bytes: u64) -> Result<(), StateFileError> {
+    Ok(db.pragma_update(None, "cache_size", -(bytes >> 10).cast_signed())?)
 }
 
 /// Opens a state for reading.
@@ -144,7 +140,8 @@ pub fn close(db: Connection) -> Result<(), StateFileError> {
 fn connect(path: &Path, flags: OpenFlags) -> Result<Connection, StateFileError> {
     // SQLite interprets a path that begins with `file:` as a URI.
     let path = Path::new(".").join(path);
-    let db = Connection::open_with_flags(path, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
+    let flags = flags | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let db = Connection::open_with_flags_and_vfs(path, flags, checksum_vfs())?;
     // Lock waits are unnecessary: there is one writer, and in WAL mode readers never block it.
     db.busy_timeout(Duration::ZERO)?;
     db.set_prepared_statement_cache_capacity(STATEMENTS_MAX);

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use rusqlite::Connection;
 
 use super::error::StateFileError;
-use super::row::{blob, compare, execute, first_row, number, sum};
+use super::row::{blob, execute, first_row, number};
 use crate::limits::{OUTCOME_ROW_BYTES, UNCLEANED_OUTCOME_BYTES};
 
 /// A session ID, a request's sequence number, and the request's encoded outcome.
@@ -43,7 +43,7 @@ impl SessionStore {
         let mut store = Self::default();
         let mut sessions = Sessions::default();
         let mut statement =
-            db.prepare("SELECT id, caller, used, floor, owner, sum FROM session ORDER BY id")?;
+            db.prepare("SELECT id, caller, used, floor, owner FROM session ORDER BY id")?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
             let image = SessionImage {
@@ -53,15 +53,13 @@ impl SessionStore {
                 used: Timestamp::new(number(row, 2)?),
                 floor: number(row, 3)?,
             };
-            compare(row, 5, &session_sum(&image))?;
             store.floors.insert(image.session, image.floor);
             sessions.restore(image);
         }
-        let mut statement = db.prepare("SELECT outcomes, sum FROM outcome ORDER BY id")?;
+        let mut statement = db.prepare("SELECT outcomes FROM outcome ORDER BY id")?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
             let bytes = blob(row, 0)?;
-            compare(row, 1, &sum(&[bytes], &[]))?;
             store.bytes += bytes.len();
             for (session, sequence, outcome) in decode(bytes)? {
                 if outcome.is_empty() {
@@ -112,10 +110,10 @@ impl SessionStore {
     fn touch(&mut self, db: &Connection, image: &SessionImage) -> Result<(), StateFileError> {
         let SessionImage { session, caller, owner, used, floor } = image;
         self.floors.insert(*session, *floor);
-        let sql = "INSERT OR REPLACE INTO session VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
+        let sql = "INSERT OR REPLACE INTO session VALUES (?1, ?2, ?3, ?4, ?5)";
         let [id, used, floor, owner] =
             [session.get(), used.get(), *floor, owner.get()].map(u64::cast_signed);
-        execute(db, sql, (id, caller.as_bytes(), used, floor, owner, session_sum(image)))
+        execute(db, sql, (id, caller.as_bytes(), used, floor, owner))
     }
 
     /// Deletes the oldest rows until `target` bytes are freed or none remain, and adds their live
@@ -158,19 +156,14 @@ impl SessionStore {
             row.push(outcome);
             if space == 0 || kept.peek().is_none() {
                 let bytes = aspen_core::codec::encode(&row);
-                let sql = "INSERT INTO outcome (outcomes, sum) VALUES (?1, ?2)";
-                execute(db, sql, (&bytes[..], sum(&[&bytes], &[])))?;
+                let sql = "INSERT INTO outcome (outcomes) VALUES (?1)";
+                execute(db, sql, [&bytes[..]])?;
                 self.bytes += bytes.len();
                 (row, space) = (vec![], OUTCOME_ROW_BYTES);
             }
         }
         Ok(())
     }
-}
-
-fn session_sum(image: &SessionImage) -> i64 {
-    let SessionImage { session, caller, owner, used, floor } = image;
-    sum(&[caller.as_bytes()], &[session.get(), used.get(), *floor, owner.get()])
 }
 
 fn decode(row: &[u8]) -> Result<Vec<RetainedOutcome>, StateFileError> {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
 use aspen_core::ids::Revision;
-use aspen_core::key::KeyRange;
+use aspen_core::key::{Key, KeyRange};
 use aspen_core::state::{Resident, ResidentChanges};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, InterruptHandle};
@@ -30,16 +30,18 @@ use super::resident_store::ResidentStore;
 use super::row::execute;
 use super::segments::{self, SegmentPins, SegmentWriter};
 use super::state_file::StateFile;
-use super::{change_index, records, schema};
+use super::{change_index, checkpoint_marker, records, schema};
 use crate::error::{FileSnafu, StoreError, state_error};
 use crate::files::{
     GrowingFile, remove, remove_database, sync_directory, sync_if_present, with_suffix, write_back,
 };
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, EXPIRED_CHANGE_SEGMENTS_MAX, FLUSH_CHARGE_BYTES,
-    FLUSH_GROUP_KEYS, PROGRESS_COST_BYTES, PROGRESS_INSTRUCTIONS, UNSYNCED_BYTES_MAX,
+    FLUSH_GROUP_KEYS, FLUSH_READ_AHEAD_KEYS, PROGRESS_COST_BYTES, PROGRESS_INSTRUCTIONS,
+    UNSYNCED_BYTES_MAX,
 };
 use crate::memtable::{ChangeBatches, Memtables, RecordCache, merge, prefetch_value};
+use crate::space::DiskSpace;
 use crate::throttle::IoThrottle;
 use crate::types::StoredMembership;
 
@@ -49,11 +51,18 @@ pub struct Flush {
     pub cache: RecordCache,
     /// If false, only the records that are already cached are updated.
     pub fills_cache: bool,
+    /// The size of the write connection's page cache.
+    pub page_cache_bytes: u64,
+    /// Set if the disk is slow.
+    pub read_ahead: Option<ReadAhead>,
     pub changes: Arc<ChangeBatches>,
     pub resident: ResidentChanges,
     pub progress: Progress,
     pub membership: StoredMembership,
 }
+
+/// Loads the pages of keys into the operating system's cache, concurrently.
+pub type ReadAhead = Box<dyn Fn(Vec<Key>) + Send>;
 
 /// The disk usage of a state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -94,6 +103,8 @@ pub struct SqliteState {
     bytes: StateBytes,
     /// Length of the write-ahead log at which the next checkpoint is due.
     checkpoint_at: u64,
+    /// True if the checkpoint marker says that the database needs its WAL.
+    is_checkpointing: bool,
 }
 
 impl SqliteState {
@@ -104,7 +115,8 @@ impl SqliteState {
             check(&db)?;
         }
         let owner = meta::get(&db, OWNER)?;
-        let progress = meta::get(&db, PROGRESS)?;
+        let progress: Progress = meta::get(&db, PROGRESS)?;
+        checkpoint_marker::check(&db, &file.path, progress.applied)?;
         let (resident_store, resident) = ResidentStore::load(&db)?;
         let mut state = Self {
             membership: meta::get(&db, MEMBERSHIP)?,
@@ -120,6 +132,7 @@ impl SqliteState {
             pins: SegmentPins::default(),
             bytes: StateBytes::default(),
             checkpoint_at: CHECKPOINT_BYTES,
+            is_checkpointing: false,
         };
         state.measure()?;
         Ok(state)
@@ -132,9 +145,8 @@ impl SqliteState {
         let old_path = std::mem::replace(&mut self.file, file).path;
         (self.segments, self.checkpoint_at) =
             (SegmentWriter::new(self.file.dir()), CHECKPOINT_BYTES);
+        self.is_checkpointing = false;
         Ok(Box::new(move || {
-            // If this option cannot be set, closing the database only takes longer.
-            let _ = old.0.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
             drop(old);
             remove_database(&old_path)
         }))
@@ -229,14 +241,23 @@ impl SqliteState {
     }
 
     fn write_all(&mut self, flush: &Flush, throttle: &IoThrottle) -> Result<(), StateFileError> {
-        let Flush { memtables, cache, fills_cache, changes, resident, progress, membership } =
-            flush;
+        let Flush {
+            memtables, cache, fills_cache, changes, resident, progress, membership, ..
+        } = flush;
+        // This write restarts a WAL that has been copied.
+        self.end_checkpoint()?;
+        schema::set_cache_size(&self.db, flush.page_cache_bytes)?;
         execute(&self.db, "BEGIN IMMEDIATE", [])?;
         let all = KeyRange::stored();
         let mut writes = merge(memtables.newest_first(), &all, false);
         // Key order is random in memory. Short loops let the CPU cache misses overlap.
         let groups = std::iter::from_fn(|| {
-            let group: Vec<_> = writes.by_ref().take(FLUSH_GROUP_KEYS).collect();
+            let size =
+                flush.read_ahead.as_ref().map_or(FLUSH_GROUP_KEYS, |_| FLUSH_READ_AHEAD_KEYS);
+            let group: Vec<_> = writes.by_ref().take(size).collect();
+            if let Some(read_ahead) = &flush.read_ahead {
+                read_ahead(group.iter().map(|(key, _)| (*key).clone()).collect());
+            }
             group.iter().for_each(|(_, record)| prefetch_value(record));
             group.iter().for_each(|(key, record)| cache.update(key, record, *fills_cache));
             (!group.is_empty()).then_some(group)
@@ -291,11 +312,18 @@ impl SqliteState {
     }
 
     fn checkpoint_if_due(&mut self, throttle: &IoThrottle) -> Result<(), StoreError> {
-        if self.wal_bytes() < self.checkpoint_at {
+        if self.wal_bytes() < self.checkpoint_at || !self.can_checkpoint() {
             return self.write_back_wal(throttle);
         }
         self.prepare_checkpoint(throttle)?;
         self.checkpoint().map_err(state_error("checkpointing", &self.file.path))
+    }
+
+    /// Returns false if a checkpoint would grow the database beyond the free disk space.
+    pub fn can_checkpoint(&self) -> bool {
+        let pages = self.page_bytes().map_or(0, |(used, free)| used + free);
+        let growth = pages.saturating_sub(self.file.path.metadata().map_or(0, |it| it.len()));
+        growth == 0 || DiskSpace::of(self.file.dir()).is_none_or(|it| it.fits_briefly(growth))
     }
 
     /// Writes back a large WAL incrementally, before the OS does so in one burst.
@@ -317,32 +345,59 @@ impl SqliteState {
             return Ok(());
         }
         let what = "checkpointing";
+        self.begin_checkpoint(throttle).map_err(state_error(what, &self.file.path))?;
         let path = &self.file.path;
-        sync(path, throttle)?;
         let file = match &mut self.handle {
             Some(file) => file,
             none => none.insert(File::open(path).context(FileSnafu { what, path })?),
         };
         let copied = schema::copy_wal_unsynced(path);
-        if let Err(error) = write_back(file, 0, throttle).and_then(|()| file.sync_data()) {
-            // The state has failed. Keep its WAL for the next startup.
-            let _ = self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
-            return Err(error).context(FileSnafu { what: "syncing", path });
-        }
+        let synced = write_back(file, 0, throttle).and_then(|()| file.sync_data());
+        synced.context(FileSnafu { what: "syncing", path })?;
         copied.map_err(state_error(what, path))
     }
 
     /// Durably copies the entire WAL into the database and truncates the WAL, unless readers block
     /// the checkpoint for too long.
-    pub fn checkpoint(&mut self) -> Result<(), rusqlite::Error> {
+    pub fn checkpoint(&mut self) -> Result<(), StateFileError> {
+        self.begin_checkpoint(&IoThrottle::unlimited())?;
         self.db.busy_timeout(CHECKPOINT_WAIT)?;
-        self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
+        self.db.query_row("PRAGMA wal_checkpoint(FULL)", [], |_| Ok(()))?;
+        self.end_checkpoint()?;
+        if !self.is_checkpointing {
+            self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
+        }
+        if self.wal_bytes() == 0 {
+            checkpoint_marker::remove(&self.file.path)?;
+        }
         #[cfg(madsim)]
         crate::files::sim_files::database_synced(&self.file.path)
             .expect("cannot copy the simulated files");
         // Readers may have prevented the checkpoint from truncating the WAL.
         self.checkpoint_at = self.wal_bytes() + CHECKPOINT_BYTES;
-        self.db.busy_timeout(Duration::ZERO)
+        Ok(self.db.busy_timeout(Duration::ZERO)?)
+    }
+
+    fn begin_checkpoint(&mut self, throttle: &IoThrottle) -> Result<(), StateFileError> {
+        let (frames, copied) = checkpoint_marker::frames(&self.db)?;
+        if copied < frames {
+            sync(&self.file.path, throttle)?;
+            checkpoint_marker::write(&self.file.path, self.progress.applied, false)?;
+            self.is_checkpointing = true;
+        }
+        Ok(())
+    }
+
+    /// Updates the marker if the whole WAL has been copied.
+    fn end_checkpoint(&mut self) -> Result<(), StateFileError> {
+        if self.is_checkpointing
+            && let (frames, copied) = checkpoint_marker::frames(&self.db)?
+            && copied == frames
+        {
+            checkpoint_marker::write(&self.file.path, self.progress.applied, true)?;
+            self.is_checkpointing = false;
+        }
+        Ok(())
     }
 
     /// Returns a handle that interrupts a checkpoint or copy.
@@ -359,8 +414,11 @@ impl SqliteState {
         Ok(((number("page_count")? - free) * bytes, free * bytes))
     }
 
-    /// Closes the database.
-    pub fn close(self) -> Result<(), StateFileError> {
+    /// Checkpoints and closes the database. Dropping it instead leaves the WAL in place.
+    pub fn close(mut self) -> Result<(), StateFileError> {
+        self.checkpoint()?;
+        // SQLite deletes the empty WAL as part of its own checkpoint.
+        self.db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, self.wal_bytes() > 0)?;
         schema::close(self.db)?;
         #[cfg(madsim)]
         crate::files::sim_files::database_synced(&self.file.path)
@@ -387,7 +445,7 @@ pub fn sync(path: &Path, throttle: &IoThrottle) -> Result<(), StoreError> {
 #[cfg(test)]
 mod tests {
     use aspen_core::ids::{LeaseId, Revision, Version};
-    use aspen_core::key::{Key, Value};
+    use aspen_core::key::Value;
     use aspen_core::view::{Record, View};
 
     use super::*;
@@ -415,7 +473,17 @@ mod tests {
         let progress = Progress::default();
         let membership = StoredMembership::default();
         let (cache, fills_cache, changes, resident) = Default::default();
-        Flush { memtables, cache, fills_cache, changes, resident, progress, membership }
+        Flush {
+            memtables,
+            cache,
+            fills_cache,
+            page_cache_bytes: 1 << 20,
+            read_ahead: None,
+            changes,
+            resident,
+            progress,
+            membership,
+        }
     }
 
     fn get(state: &SqliteState, key: &str) -> Option<Record> {

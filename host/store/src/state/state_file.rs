@@ -32,6 +32,7 @@ impl StateFile {
     pub fn temporary(&self) -> Result<Self, StoreError> {
         let path = files::with_suffix(&self.path, ".new");
         files::remove_database(&path)?;
+        files::remove(&files::with_suffix(&self.path, files::CHECKPOINT_SUFFIX))?;
         Ok(Self { path, ..*self })
     }
 

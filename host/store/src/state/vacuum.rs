@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rusqlite::ErrorCode;
 
 use super::copy::copy;
-use super::error::StateFileError;
+use super::error::{StateFileError, is_corruption};
 use super::sqlite_state::{RemoveOldFile, SqliteState};
 use crate::error::{StoreError, chain, state_error};
 use crate::files;
-use crate::limits::{IDLE_WAL_BYTES_MAX, STATE_WASTE_BYTES_MAX};
+use crate::limits::IDLE_WAL_BYTES_MAX;
 use crate::throttle::IoThrottle;
 
 /// Copies the state to a new file if its file is mostly empty; otherwise truncates its WAL. Starts
@@ -32,7 +32,11 @@ pub fn vacuum(
     // Copy first, because a checkpoint would fill a file that is about to be deleted.
     let moved = move_if_mostly_empty(state, throttle, is_interrupted)?;
     let should_stop = || is_interrupted.load(Ordering::Relaxed);
-    if moved.is_some() || should_stop() || state.wal_bytes() <= IDLE_WAL_BYTES_MAX {
+    if moved.is_some()
+        || should_stop()
+        || state.wal_bytes() <= IDLE_WAL_BYTES_MAX
+        || !state.can_checkpoint()
+    {
         return Ok(moved);
     }
     state.prepare_checkpoint(throttle)?;
@@ -65,16 +69,17 @@ fn move_if_mostly_empty(
     let Some((used, free)) = unless_interrupted(state.page_bytes(), "counting pages", path)? else {
         return Ok(None);
     };
-    if free <= STATE_WASTE_BYTES_MAX.max(used) || !files::has_capacity(path, used) {
+    if free <= throttle.space().waste_max(used) {
         return Ok(None);
     }
+    let Some(_claim) = throttle.space().claim(path, used) else { return Ok(None) };
     let file = state.file.next();
     let new = file.temporary()?.path;
     let flag = is_interrupted.clone();
     if let Err(error) = copy(&mut state.db, &new, throttle, move || flag.load(Ordering::Relaxed)) {
         tracing::info!("skipping vacuum of {}: {}", path.display(), chain(&error));
         files::remove_database(&new)?;
-        return Ok(None);
+        return if is_corruption(&error) { Err(error) } else { Ok(None) };
     }
     files::publish(&new, &file.path)?;
     state.switch_to(file).map(Some)

@@ -13,17 +13,17 @@ use bytes::Bytes;
 use rusqlite::{Connection, Row};
 
 use super::error::StateFileError;
-use super::row::{blob, compare, corrupt, first_row, number, record_sum, sum};
+use super::row::{blob, corrupt, first_row, number};
 
-const GET: &str = "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM \
+const GET: &str = "SELECT key, value, version, create_revision, mod_revision, lease FROM \
     record WHERE key = ?1";
 
 /// Every key sorts after the empty key, so the empty key serves as the start of a range with no
 /// lower bound.
 const SCANS: [&str; 2] = [
-    "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM record
+    "SELECT key, value, version, create_revision, mod_revision, lease FROM record
      WHERE key >= ?1 AND key < ?2 ORDER BY key",
-    "SELECT key, value, version, create_revision, mod_revision, lease, sum FROM record
+    "SELECT key, value, version, create_revision, mod_revision, lease FROM record
      WHERE key >= ?1 AND key < ?2 ORDER BY key DESC",
 ];
 
@@ -71,7 +71,8 @@ impl Components for SqliteView<'_> {
         match bytes.map(Bytes::from) {
             // A component's hash also serves as its checksum.
             Some(bytes) if ComponentHash::of(&bytes) != *hash => {
-                Err(HostError::new("reading a component", "content hash mismatch"))
+                let report = "content hash mismatch".into();
+                Err(HostError::new("reading a component", StateFileError::Check { report }))
             }
             bytes => Ok(bytes),
         }
@@ -84,37 +85,34 @@ impl Components for SqliteView<'_> {
     }
 
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError> {
-        let sql = "SELECT name, row, sum FROM alias WHERE name = ?1";
+        let sql = "SELECT name, row FROM alias WHERE name = ?1";
         first_row(self.0, sql, [name.as_str()], |row| Ok(alias(row)?.1))
             .map_err(|error| HostError::new("reading an alias", error))
     }
 
     fn aliases(&self) -> Result<Vec<(Name, Arc<Alias>)>, HostError> {
         let list = || -> RowResult<Vec<(Name, Arc<Alias>)>> {
-            let sql = "SELECT name, row, sum FROM alias ORDER BY name";
+            let sql = "SELECT name, row FROM alias ORDER BY name";
             self.0.prepare_cached(sql)?.query_and_then([], alias)?.collect()
         };
         list().map_err(|error| HostError::new("listing aliases", error))
     }
 }
 
-/// Verifies and decodes a row returned by [`GET`] or [`SCANS`], excluding its key.
+/// Decodes a row returned by [`GET`] or [`SCANS`], excluding its key.
 fn record(row: &Row<'_>) -> RowResult<Record> {
     let value = blob(row, 1)?;
-    let record = Record {
+    Ok(Record {
         value: Value::new(value).map_err(corrupt)?,
         version: Version::new(number(row, 2)?),
         create_revision: Revision::new(number(row, 3)?),
         mod_revision: Revision::new(number(row, 4)?),
         lease: LeaseId::new(number(row, 5)?),
-    };
-    compare(row, 6, &record_sum(blob(row, 0)?, &record))?;
-    Ok(record)
+    })
 }
 
 fn alias(row: &Row<'_>) -> RowResult<(Name, Arc<Alias>)> {
     let (name, bytes): (String, Vec<u8>) = (row.get(0)?, row.get(1)?);
-    compare(row, 2, &sum(&[name.as_bytes(), &bytes], &[]))?;
     let alias = decode(&bytes).map_err(corrupt)?;
     Ok((Name::new(name).map_err(corrupt)?, Arc::new(alias)))
 }

@@ -9,6 +9,7 @@ use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::state::{Header, Model, State};
 use aspen_core::sync::Mutex;
 use aspen_core::view::{Record, View};
+use futures::executor::block_on;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tokio::sync::mpsc;
@@ -16,7 +17,8 @@ use tokio::sync::mpsc;
 use crate::StateReader;
 use crate::buffer::{BufferedState, LiveState};
 use crate::limits::{INLINE_BYTES_MAX, PREFETCH_BYTES_MAX, RECORD_OVERHEAD_BYTES};
-use crate::replica::Shared;
+use crate::memory::MemoryBudget;
+use crate::replica::{MemoryView, Shared, prefetch};
 use crate::snapshot::Snapshots;
 use crate::state::{self, Flush, SqliteState, StateFile, schema_tests};
 use crate::throttle::IoThrottle;
@@ -150,19 +152,20 @@ fn storage_memtable_grows_with_the_state_within_the_node_limit() {
     let Parts { mut state, _dir, .. } = open();
     state.remove(&Key::first());
     let bytes = state.unwritten_bytes();
-    // The sizes of the state and the cache in MiB, the number of shards, and the expected scale.
-    for case @ (mib, cache_mib, shards, scale) in [
-        (0, 4_096, 1, 1),
-        (100, 4_096, 1, 3),
-        (9_000, 0, 1, 4),
-        (9_000, 512, 1, 8),
-        (9_000, 4_096, 1, 16),
-        (9_000, 4_096, 8, 2),
-        (9_000, 4_096, 64, 1),
+    // The state's size, the budget and the expected limit are in MiB.
+    for case @ (mib, budget, shards, limit) in [
+        (0, 4_096, 1, 32),
+        (100, 4_096, 1, 96),
+        (9_000, 1_024, 1, 128),
+        (9_000, 2_048, 1, 288),
+        (9_000, 4_096, 1, 512),
+        (9_000, 4_096, 8, 64),
+        (9_000, 4_096, 64, 8),
     ] {
-        state.cache.resize(cache_mib << 20);
-        state.scale_to(mib << 20, shards);
-        assert_eq!(state.unwritten_bytes(), bytes / scale, "{case:?}");
+        state.memory = MemoryBudget::new(budget << 20);
+        let _shares = Vec::from_iter((0..shards).map(|_| state.memory.add_replica()));
+        state.file_bytes = mib << 20;
+        assert_eq!(state.unwritten_bytes(), bytes * 32 / limit, "{case:?}");
     }
 }
 
@@ -202,14 +205,13 @@ fn storage_flushed_records_are_read_from_the_cache() {
     assert_eq!(passes(), 2);
 }
 
-/// Returns keys and their record, which are flushed to a state that counts as large.
-fn large_state(value_bytes: usize) -> (Parts, Vec<Key>, Record) {
+/// Returns keys and their record, which are only in the state file.
+fn uncached_state(value_bytes: usize) -> (Parts, Vec<Key>, Record) {
     let mut parts = open();
     let value = Value::new(vec![1; value_bytes]).unwrap();
     let keys = Vec::from_iter((1..=64).map(|number| Key::new([number]).unwrap()));
     let record = Record::written(None, value, Revision::new(1), LeaseId::NONE);
     parts.state.cache.resize(0);
-    parts.state.scale_to(1 << 30, 1);
     keys.iter().for_each(|key| parts.state.set(key, record.clone()));
     parts.flush();
     (parts, keys, record)
@@ -225,32 +227,29 @@ impl Parts {
     }
 
     fn prefetch(&mut self, keys: &[Key]) {
-        self.state.prefetch_records(&Vec::from_iter(keys.iter().map(Key::as_bytes)));
-    }
-
-    /// Modifies the file without the state's knowledge.
-    fn tamper(&self, sql: &str) {
-        rusqlite::Connection::open(&self.file.file.path).unwrap().execute_batch(sql).unwrap();
+        for (key, record) in block_on(prefetch(self.reader.shared.clone(), keys.to_vec())) {
+            self.state.prefetched.insert(key, record);
+        }
     }
 }
 
 #[test]
 fn storage_prefetch_replaces_reads_within_its_memory_limit() {
-    for (value_bytes, expected) in [(1, 64), (PREFETCH_BYTES_MAX / 10, 10)] {
-        let (mut parts, keys, record) = large_state(value_bytes);
+    // The second reader may have a read in flight when the first reaches the limit.
+    for (value_bytes, expected) in [(1, 64..=64), (PREFETCH_BYTES_MAX / 10, 10..=11)] {
+        let (mut parts, keys, record) = uncached_state(value_bytes);
         parts.prefetch(&keys);
-        parts.state.prefetcher.wait();
-        parts.tamper("DELETE FROM kv");
+        super::connect(&parts.file.file.path).execute_batch("DELETE FROM kv").unwrap();
         let found = Vec::from_iter(keys.iter().filter_map(|key| parts.state.get(key).unwrap()));
-        assert_eq!(found, vec![record; expected]);
+        assert!(expected.contains(&found.len()), "{}", found.len());
+        assert_eq!(found, vec![record; found.len()]);
     }
 }
 
 #[test]
 fn storage_prefetched_record_never_hides_a_later_write() {
-    let (mut parts, keys, _) = large_state(1);
+    let (mut parts, keys, _) = uncached_state(1);
     parts.prefetch(&keys);
-    parts.state.prefetcher.wait();
     parts.state.remove(&keys[63]);
     assert_eq!(parts.state.get(&keys[63]).unwrap(), None);
     parts.flush();
@@ -260,18 +259,19 @@ fn storage_prefetched_record_never_hides_a_later_write() {
 /// Quorum-loss recovery replays the log inside this executor.
 #[test]
 fn storage_state_that_has_prefetched_can_be_dropped_in_an_executor() {
-    futures::executor::block_on(async {
-        let (mut parts, keys, _) = large_state(1);
-        parts.prefetch(&keys);
+    block_on(async {
+        let (parts, keys, _) = uncached_state(1);
+        assert_eq!(prefetch(parts.reader.shared.clone(), keys).await.len(), 64);
     });
 }
 
 #[test]
 fn storage_prefetch_leaves_corruption_for_apply_to_report() {
-    let (mut parts, keys, record) = large_state(1);
-    parts.tamper("UPDATE kv SET version = 9 WHERE key = x'20'");
+    // Each value has its own page, and the default VFS does not update that page's checksum.
+    let (mut parts, keys, record) = uncached_state(3_000);
+    let sql = "UPDATE large SET value = zeroblob(3000) WHERE key = x'20'";
+    rusqlite::Connection::open(&parts.file.file.path).unwrap().execute_batch(sql).unwrap();
     parts.prefetch(&keys);
-    parts.state.prefetcher.wait();
     for key in &keys {
         let expected = (key.as_bytes() != [0x20]).then(|| Some(record.clone()));
         assert_eq!(parts.state.get(key).ok(), expected, "{key}");
@@ -279,8 +279,23 @@ fn storage_prefetch_leaves_corruption_for_apply_to_report() {
 }
 
 #[test]
-fn storage_prefetch_that_races_with_apply_sees_every_flush() {
-    let (mut parts, keys, mut record) = large_state(1);
+fn storage_loaded_records_are_cached_unless_a_flush_has_begun() {
+    let (mut parts, keys, record) = uncached_state(1);
+    parts.state.cache.resize(32 << 20);
+    let memory = MemoryView::new(&parts.reader.shared.live.lock());
+    let loaded = block_on(parts.reader.load(&memory, &keys[..1])).unwrap();
+    assert_eq!(loaded.get(&keys[0]), Some(&Some(record.clone())));
+    assert_eq!(parts.state.cache.get(&keys[0]), Some(record));
+    parts.state.remove(&keys[1]);
+    parts.state.commit().unwrap();
+    let _flush = parts.state.flush();
+    assert!(block_on(parts.reader.load(&memory, &keys[1..2])).is_none());
+    assert_eq!(parts.state.cache.get(&keys[1]), None);
+}
+
+#[test]
+fn storage_prefetch_sees_every_flush() {
+    let (mut parts, keys, mut record) = uncached_state(1);
     for _ in 0..100 {
         parts.prefetch(&keys);
         let next = Record { version: record.version.next(), ..record.clone() };

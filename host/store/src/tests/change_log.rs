@@ -12,7 +12,7 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use super::snapshot::send;
 use super::{
     ME, SHARD, apply, close_state, config, crashed_copy, log_id, open_state, proposal, put, run,
-    try_open_state, verified,
+    scrub, try_open_state, verified,
 };
 use crate::error::chain;
 use crate::limits::{CHANGE_SEGMENT_BYTES, CHANGE_SPILL_BYTES};
@@ -320,13 +320,19 @@ fn storage_corrupt_segment_is_rebuilt_from_the_snapshot_or_the_log() {
 }
 
 #[test]
-fn storage_corrupt_segment_is_detected_after_a_clean_shutdown() {
+fn storage_corrupt_segment_is_detected_by_the_scrub() {
     for corrupt in CORRUPTIONS {
         let dir = tempfile::tempdir().unwrap();
         run(async {
             let (machine, reader) = two_segments(dir.path()).await;
             close_state(machine, reader).await;
             corrupt(&segment(dir.path(), 2));
+            let (machine, reader) = open_state(dir.path());
+            for has_peers in [false, true] {
+                scrub(&reader, has_peers).unwrap_err();
+                assert_eq!(reader.is_corrupt(), has_peers);
+            }
+            close_state(machine, reader).await;
             assert_retains(&open_state(dir.path()).1, 1..=10);
         });
     }
@@ -342,6 +348,9 @@ fn storage_corrupt_shared_segment_loses_no_records_and_is_repaired_by_a_peer() {
         for corrupt in CORRUPTIONS {
             let crashed = crashed_copy(dir.path());
             corrupt(&segment(crashed.path(), 1));
+            let (machine, reader) = try_open_state(crashed.path(), purged).unwrap();
+            scrub(&reader, true).unwrap_err();
+            close_state(machine, reader).await;
             for _ in 0..2 {
                 let error = try_open_state(crashed.path(), purged).err().unwrap();
                 assert!(matches!(error, StoreError::ChangeLogLost { .. }), "{error}");

@@ -9,11 +9,9 @@ use aspen_core::key::Key;
 use aspen_core::sync::Mutex;
 use futures::FutureExt;
 use openraft::storage::RaftStateMachine;
-use rusqlite::Connection;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{apply, close_state, crashed_copy, log_id, open_bounded, open_state, put, run, value};
-use crate::StateReader;
 use crate::apply::ApplyWorker;
 use crate::buffer::{BufferedState, Flusher, LiveState};
 use crate::recovery::recover;
@@ -22,6 +20,7 @@ use crate::snapshot::Snapshots;
 use crate::state::schema_tests::OWNER;
 use crate::throttle::IoThrottle;
 use crate::types::RaftEntry;
+use crate::{MemoryBudget, StateConfig, StateMachine, StateReader};
 
 fn puts(range: std::ops::RangeInclusive<u64>) -> Vec<RaftEntry> {
     range.map(|index| put(index, None, &format!("k{}", index % 40), &index.to_string())).collect()
@@ -108,13 +107,39 @@ fn read_all(reader: &StateReader, keys: u64) -> (Vec<u64>, aspen_core::state::He
 }
 
 #[test]
+fn storage_memtables_of_all_replicas_stay_within_a_small_budget() {
+    const BUDGET: u64 = 4 << 20;
+    const BATCH_BYTES: u64 = 32 << 10;
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let memory = MemoryBudget::new(BUDGET);
+    let text = "v".repeat(10_000);
+    run(async {
+        let mut replicas = dirs.each_ref().map(|dir| {
+            let config = StateConfig { memory: memory.clone(), ..super::config(dir.path(), None) };
+            StateMachine::open(config, Arc::new(NoFunctions), IoThrottle::new()).unwrap()
+        });
+        let mut peak = 0u64;
+        for index in 1..=200 {
+            for (machine, _) in &mut replicas {
+                apply(machine, vec![put(index, None, &format!("k{index}"), &text)]).await.unwrap();
+            }
+            peak = peak.max(replicas.iter().map(|(_, reader)| reader.memtable_bytes()).sum());
+        }
+        // Each replica has two memtables, and each may exceed its limit by one batch.
+        let share = BUDGET * crate::limits::MEMTABLE_PERCENT / 100;
+        assert!((share / 4..share + 6 * BATCH_BYTES).contains(&peak), "{peak} of {share}");
+        assert!((1..=200).all(|index| value(&replicas[0].1, &format!("k{index}")).is_some()));
+    });
+}
+
+#[test]
 fn storage_failing_flush_stops_the_replica() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader) = open_state(dir.path());
         apply(&mut machine, puts(1..=10)).await.unwrap();
         // A second writer on the file simulates a failing disk.
-        let other = Connection::open(dir.path().join("s0/state-1.db")).unwrap();
+        let other = super::connect(&dir.path().join("s0/state-1.db"));
         other.execute_batch("BEGIN IMMEDIATE").unwrap();
         let error = machine.flush().await.unwrap_err().to_string();
         let expected = "s0/state-1.db: flush failed: database is locked";
@@ -152,6 +177,7 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
         flusher,
         verifier: Default::default(),
         memtable_bytes_max: BUFFER_BYTES,
+        _share: None,
         flush_waiters: vec![],
         next_flush_waiters: vec![],
         vacuum_waiter: None,

@@ -137,6 +137,8 @@ fn storage_fuzz_snapshot_transfer_is_atomic() {
                     prop_assert_eq!(&fs::read(&file.path).unwrap(), &content);
                     fs::remove_file(&file.path).unwrap();
                 }
+                // The announced size does not fit on the disk.
+                Err(StoreError::File { .. }) if harmed.0 > whole.0 => {}
                 Err(error) => {
                     prop_assert!(matches!(error, StoreError::SnapshotCorrupt { .. }), "{error}");
                 }

@@ -2,6 +2,7 @@
 
 mod buffer;
 mod change_log;
+mod checksums;
 mod conformance;
 mod disk;
 mod divergence;
@@ -33,12 +34,13 @@ use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Retention, Verification};
 use aspen_core::transaction::{Transact, WriteOp};
-use aspen_core::view::Record;
+use aspen_core::view::{HostError, Record};
 use bytes::Bytes;
 use openraft::async_runtime::AsyncRuntime;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::{EntryPayload, Membership};
+use rusqlite::{Connection, OpenFlags};
 use tokio::sync::oneshot;
 
 use crate::throttle::IoThrottle;
@@ -136,7 +138,7 @@ fn config(dir: &Path, purged: Option<LogId>) -> StateConfig {
     let dir = dir.join("s0");
     let shard = SHARD;
     let identity = ME;
-    StateConfig { dir, shard, router, identity, purged, cache: Default::default() }
+    StateConfig { dir, shard, router, identity, purged, memory: Default::default() }
 }
 
 /// Copies an open state's files as a crash would leave them. The WAL only grows during the copy, so
@@ -156,6 +158,20 @@ pub fn crashed_copy(dir: &Path) -> tempfile::TempDir {
             return copy;
         }
     }
+}
+
+/// Opens a state file. Unlike those of [`Connection::open`], its writes have valid checksums.
+pub fn connect(path: &Path) -> Connection {
+    Connection::open_with_flags_and_vfs(path, OpenFlags::default(), crate::checksum_vfs()).unwrap()
+}
+
+/// Runs a whole pass of the scrub.
+pub fn scrub(reader: &StateReader, has_peers: bool) -> Result<(), HostError> {
+    let mut next = Some(crate::Scrub::default());
+    while let Some(at) = next {
+        next = reader.scrub(at, has_peers)?;
+    }
+    Ok(())
 }
 
 /// Closes a state so that its directory can be opened again.

@@ -107,7 +107,6 @@ fn storage_corrupt_state_is_set_aside_and_rebuilt_from_the_log() {
             let (mut machine, reader) = open_state(dir.path());
             apply(&mut machine, entries()).await.unwrap();
             close_state(machine, reader).await;
-            fs::File::create_new(dir.path().join("s0/state.open")).expect("the stop was clean");
             corruption(dir.path(), ruin);
             let (mut machine, reader) = open_state(dir.path());
             assert_eq!(machine.applied_state().await.unwrap().0, None);
@@ -118,7 +117,6 @@ fn storage_corrupt_state_is_set_aside_and_rebuilt_from_the_log() {
     }
 }
 
-/// An index duplicates data from the rows but has no checksums of its own.
 #[test]
 fn storage_corrupt_key_in_the_lease_index_is_detected() {
     let positions = |bytes: &[u8]| {
@@ -140,7 +138,12 @@ fn storage_corrupt_key_in_the_lease_index_is_detected() {
                 assert_eq!(positions.len(), 2, "in the table and in the index");
                 bytes[positions[place]] ^= 0x55;
             });
-            // After a clean shutdown, rows are verified on read, but the index is verified on open.
+            // The table is verified on read, but the index is loaded on open.
+            if place == 0 {
+                let (machine, reader) = open_state(dir.path());
+                assert!(reader.read(|view, _| view.get(&key())).is_err() && reader.is_corrupt());
+                close_state(machine, reader).await;
+            }
             let (mut machine, _reader) = open_state(dir.path());
             assert_eq!(machine.applied_state().await.unwrap().0, None, "place {place}");
         });
@@ -157,7 +160,6 @@ fn storage_corrupt_state_is_restored_from_its_snapshot() {
             machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
             apply(&mut machine, vec![put(6, None, "late", "x")]).await.unwrap();
             close_state(machine, reader).await;
-            fs::write(dir.path().join("s0/state.open"), []).unwrap();
             corruption(dir.path(), ruin);
             let opened = try_open_state(dir.path(), Some(log_id(1, 4)));
             let (mut machine, reader) = opened.unwrap();
@@ -242,7 +244,7 @@ fn storage_foreign_state_is_rejected_unmodified() {
             let identity = Identity { cluster, node: NodeId::new(node) };
             let router = ShardRouter::new(1).unwrap();
             let config = StateConfig {
-                cache: Default::default(),
+                memory: Default::default(),
                 dir: dir.path().join("s0"),
                 shard: SHARD,
                 router,

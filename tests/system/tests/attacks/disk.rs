@@ -4,11 +4,9 @@
 //! Once space is freed, it must catch up after a restart with no acknowledged data lost.
 
 use std::cell::Cell;
-use std::io::Write;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, UploadProgress};
+use aspen_client::{Client, ErrorKind, UploadProgress};
 use aspen_testbed::{Cluster, SmallDisk};
 use aspen_tests::guests::{component, padded};
 use aspen_tests::load::{Load, must_be_good};
@@ -17,9 +15,6 @@ use tokio_real as tokio;
 use crate::nodes::{ASPEN, NODES, PATIENCE, connect, leader_among};
 
 const DISK_MEGABYTES: u32 = 64;
-/// Size of the values written to use up preallocated file space. It is small so that the other
-/// nodes' logs do not grow large.
-const VALUE_BYTES: usize = 50_000;
 /// Size of the component, uploaded in 1 MiB parts. The first part fits on the disk.
 const COMPONENT_BYTES: usize = 4 << 20;
 const CLIENTS: u64 = 3;
@@ -36,20 +31,18 @@ async fn process_cluster_node_halts_on_a_full_disk_and_catches_up_once_space_is_
     let load = Load::start(nodes.ticket().unwrap(), CLIENTS, Duration::from_millis(5)).await;
     load.acknowledged(ACKNOWLEDGED).await;
     let client = connect(&nodes).await;
-    let filler = disk.path().join("filler");
     let is_full = Cell::new(false);
     let fill_once = |_: UploadProgress| {
         if !is_full.replace(true) {
-            fill(&filler);
+            disk.fill();
         }
     };
     let bank = padded(&component("bank"), COMPONENT_BYTES);
-    let hash = client
-        .functions()
-        .upload_with("bank", bank, fill_once)
-        .await
-        .expect("the other nodes have disk space");
-    let reason = write_until_halted(&client).await;
+    // The space alarm may refuse the upload until the node halts.
+    if let Err(error) = client.functions().upload_with("bank", bank.clone(), fill_once).await {
+        assert_eq!(error.kind(), ErrorKind::ResourceExhausted, "{error}");
+    }
+    let reason = write_until_halted(&client, &disk).await;
     println!("the node says: {reason}");
     // The Raft log, the change log or the state database may be the first to fail.
     let log = "writing failed: I/O error: No space left";
@@ -60,14 +53,21 @@ async fn process_cluster_node_halts_on_a_full_disk_and_catches_up_once_space_is_
 
     let others: Vec<usize> = (0..NODES).filter(|node| *node != VICTIM).collect();
     leader_among(&client, &others).await;
+    let end = Instant::now() + PATIENCE;
+    let hash = loop {
+        match client.functions().upload("bank", bank.clone()).await {
+            Ok(hash) => break hash,
+            Err(error) => assert!(Instant::now() < end, "the others have disk space: {error}"),
+        }
+    };
     load.acknowledged(4 * ACKNOWLEDGED).await;
-    // A node started on a full disk may exit or halt, but must not corrupt anything.
+    // A node started on a full disk may wait or halt, but must not corrupt anything.
     nodes.node(VICTIM).unwrap().stop().unwrap();
     nodes.restart(VICTIM).unwrap();
     load.acknowledged(ACKNOWLEDGED).await;
     nodes.discard(VICTIM);
 
-    std::fs::remove_file(&filler).unwrap();
+    disk.remove_filler();
     nodes.restart(VICTIM).unwrap();
     nodes.node(VICTIM).unwrap().wait_until_ready().unwrap();
     load.acknowledged(ACKNOWLEDGED).await;
@@ -82,22 +82,14 @@ async fn process_cluster_node_halts_on_a_full_disk_and_catches_up_once_space_is_
     drop(disk);
 }
 
-/// Fills the disk that holds this file.
-fn fill(path: &Path) {
-    let mut file = std::fs::File::create(path).unwrap();
-    let mut bytes = 1 << 20;
-    while bytes > 0 {
-        if file.write_all(&vec![0; bytes]).is_err() {
-            bytes /= 2;
-        }
-    }
-}
-
 /// Writes until the node's replica fails, and returns the reported reason.
-async fn write_until_halted(client: &Client) -> String {
-    let (value, end) = ("v".repeat(VALUE_BYTES), Instant::now() + PATIENCE);
+async fn write_until_halted(client: &Client, disk: &SmallDisk) -> String {
+    let end = Instant::now() + PATIENCE;
     loop {
-        client.put("big", &value).await.expect("the others serve");
+        disk.fill();
+        // Deletes reach the log despite the space alarm, and use up its preallocated space.
+        let deletes = (0..50).map(|key| client.delete(format!("{key:01000}")));
+        futures::future::try_join_all(deletes).await.expect("the others serve");
         for (_, status) in client.admin().status().await {
             let Ok(status) = status else { continue };
             if let Some(reason) = status.shards[0].failed.clone() {

@@ -23,6 +23,7 @@ mod fidelity;
 mod follow;
 mod directory;
 mod forms;
+mod full_disk;
 mod functions;
 mod isolation;
 mod javascript;

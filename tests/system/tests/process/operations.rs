@@ -27,12 +27,13 @@ fn process_doctor_inspects_a_stopped_node_and_suggests_a_remedy() {
     let report: Json = run(&dir, &["cluster", "doctor", path(&dir), "--json"]).1.parse().unwrap();
     assert!(u128::from(report["time_ms"].as_u64().unwrap()) >= before, "{report}");
 
+    // Like the `sqlite3` shell, this connection does not update the page's checksum.
     let state = rusqlite::Connection::open(dir.join("shard-0/state-1.db")).unwrap();
     assert_eq!(state.execute("UPDATE kv SET value = x'00'", []).unwrap(), 1);
     state.close().unwrap();
     let (code, _, errors) = doctor(&dir);
-    let expect = "row checksum mismatch: the state will be rebuilt at the next startup";
-    assert!(code == 1 && errors.contains(expect), "{errors}");
+    let expect = ": the state will be rebuilt at the next startup";
+    assert!(code == 1 && errors.contains("state-1.db") && errors.contains(expect), "{errors}");
     let node = Server::start(&["node", "--data", path(&dir)]);
     assert_eq!(run(&dir, &["get", "a"]), (0, "right".into(), String::new()));
     node.interrupt();

@@ -1,11 +1,10 @@
-//! Tests the commands shown in the README, invalid input, creating a new function, killed processes
-//! and a full disk.
+//! Tests the commands shown in the README, invalid input, creating a new function, and killed
+//! processes.
 
 use std::path::Path;
 use std::process::Command;
 
-use aspen_client::{Client, KeyRange};
-use aspen_testbed::SmallDisk;
+use aspen_client::KeyRange;
 use futures::future::{AbortHandle, Abortable};
 
 use crate::server::{ASPEN, Server, aspen, path, reported};
@@ -187,57 +186,6 @@ fn process_new_function_tests_builds_and_runs() {
     assert_eq!(add("3"), ok("5"));
     assert_eq!(add("18446744073709551615").1, "aspen: the function returned an error: overflow");
     assert_eq!(add("many").0, 2);
-    server.interrupt();
-}
-
-#[test]
-fn process_full_disk_loses_nothing_acknowledged() {
-    full_disk_heals(|dir| vec!["node", "--data", dir, "--init"], |dir| vec!["node", "--data", dir]);
-}
-
-#[test]
-fn process_dev_cluster_recovers_from_a_full_disk() {
-    full_disk_heals(|dir| vec!["dev", dir], |dir| vec!["dev", dir]);
-}
-
-fn full_disk_heals(first: fn(&str) -> Vec<&str>, later: fn(&str) -> Vec<&str>) {
-    let directory = tempfile::tempdir().unwrap();
-    // Leave 32 MiB for the node to fill. Once the filler file is removed, the disk can hold the
-    // same data in the log, states and snapshots.
-    let disk = SmallDisk::mount(directory.path(), 160).unwrap();
-    let filler = disk.path().join("filler");
-    std::fs::write(&filler, vec![0; 128 << 20]).unwrap();
-    let dir = disk.path().join("node");
-    let server = Server::start(&first(path(&dir)));
-    let value = "v".repeat(100_000);
-    let mut acknowledged = vec![];
-    let failed = loop {
-        let key = format!("k{:04}", acknowledged.len());
-        let (code, message) = run(&dir, &["--timeout", "3", "put", &key, &value]);
-        if code != 0 {
-            break message;
-        }
-        acknowledged.push(key);
-        assert!(acknowledged.len() < 2000, "the disk never fills");
-    };
-    assert!(!failed.is_empty());
-    let (code, status) = run(&dir, &["status"]);
-    assert!(code == 1 && status.contains("free up disk space on n1"), "{status}");
-    std::fs::remove_file(&filler).unwrap();
-    server.says("has resumed serving requests");
-    assert_eq!(run(&dir, &["put", "again", "1"]).0, 0);
-    server.kill();
-    let server = Server::start(&later(path(&dir)));
-    let ticket = std::fs::read_to_string(dir.join("ticket")).unwrap();
-    tokio_real::runtime::Runtime::new().unwrap().block_on(async {
-        let client = Client::connect(&ticket).await.unwrap();
-        for key in &acknowledged {
-            let found = client.get(key).await.unwrap().unwrap();
-            assert!(found.value.as_bytes() == value.as_bytes(), "{key}");
-        }
-        client.close().await;
-    });
-    assert_eq!(run(&dir, &["put", "after", "1"]).0, 0);
     server.interrupt();
 }
 

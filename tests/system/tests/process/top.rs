@@ -90,22 +90,22 @@ fn process_top_fits_details_hot_keys_and_faults_in_80_by_24() {
         path(&node.dir),
         "top",
     ]);
-    terminal.shows(&[], &["[nodes] shards  replicas  functions  clients  conflicts  log"]);
+    terminal.shows(&[], &["[nodes] shards  replicas  functions  clients  conflicts  log  memory"]);
     let replicas = [
-        " nodes  shards [replicas] functions  clients  conflicts  log",
+        " nodes  shards [replicas] functions  clients  conflicts  log  memory",
         "node  shard             term  applied  to apply  keys  state",
         "n1    s1                   ?       ??         0     0  leader",
         "",
     ];
     terminal.shows(&["Tab", "Down", "Enter"], &replicas);
     let log = [
-        " nodes  shards  replicas  functions  clients  conflicts [log]",
+        " nodes  shards  replicas  functions  clients  conflicts [log] memory",
         "time       function   line",
         "??:??:??Z  bank:open  fault: accessed account/a, outside its key scope: see `asp",
     ];
     terminal.shows(&["Tab", "Enter"], &log);
     let conflicts = [
-        " nodes  shards  replicas  functions  clients [conflicts] log",
+        " nodes  shards  replicas  functions  clients [conflicts] log  memory",
         "per second  total  key",
         "         0      2  hot",
         "         0      1  cold",

@@ -2,19 +2,15 @@
 
 use std::path::Path;
 
+use aspen_tests::tamper::{connect, state_file};
 use serde_json::Value as Json;
 
 use crate::server::{Server, path, run};
 
-/// Removes a key from a stopped node's shard file. Row checksums cannot detect a missing row.
+/// Removes a key from a stopped node's shard file, leaving valid checksums.
 fn lose(dir: &Path, node: u32, shard: u64, key: &str) {
     let directory = dir.join(format!("node-{node}/shard-{shard}"));
-    let files = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
-    let mut states = files.filter(|file| {
-        let name = file.file_name().unwrap().to_str().unwrap();
-        name.starts_with("state-") && name.ends_with(".db")
-    });
-    let state = rusqlite::Connection::open(states.next().unwrap()).unwrap();
+    let state = connect(&state_file(&directory));
     assert_eq!(state.execute("DELETE FROM kv WHERE key = ?1", [key.as_bytes()]).unwrap(), 1);
     state.close().unwrap();
 }

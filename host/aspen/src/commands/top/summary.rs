@@ -31,7 +31,8 @@ pub struct Summary {
     pub headline: String,
     /// The name, requests per second and p99 latency in microseconds for each request kind.
     pub requests: Vec<(&'static str, f64, u64)>,
-    /// The tables for nodes, shards, replicas, functions, clients, conflicts and the call log.
+    /// The tables for nodes, shards, replicas, functions, clients, conflicts, the call log and
+    /// memory.
     pub tables: Vec<Table>,
 }
 
@@ -117,6 +118,7 @@ impl Summary {
                 change.clients(),
                 change.conflicts(),
                 log(now),
+                memory(now),
             ],
         }
     }
@@ -150,6 +152,23 @@ fn replicas(sample: &Sample) -> Table {
         sample.nodes.iter().flat_map(|node| node.replicas.iter().map(|it| row(node.node, it)));
     let columns = &["node", "shard", "term", "applied", "to apply", "keys", "state"];
     Table { name: "replicas", columns, rows: rows.collect() }
+}
+
+fn memory(sample: &Sample) -> Table {
+    let row = |node: &NodeMetrics| {
+        vec![
+            Cell::text(node.node),
+            Cell::bytes(node.memory.budget),
+            node.memory.resident.map_or_else(|| Cell::text("-"), Cell::bytes),
+            Cell::bytes(node.memory.memtables),
+            Cell::bytes(node.memory.record_cache),
+            Cell::bytes(node.memory.page_cache),
+            Cell::bytes(node.memory.log_cache),
+        ]
+    };
+    let columns =
+        &["node", "budget", "resident", "memtables", "record cache", "page cache", "log cache"];
+    Table { name: "memory", columns, rows: sample.nodes.iter().map(row).collect() }
 }
 
 /// Returns the log lines and faults of calls, newest first.
@@ -187,6 +206,7 @@ fn status(node: &NodeMetrics) -> NodeStatus {
         system,
         clock_ahead_ms,
         is_log_full,
+        space: Box::new(node.disk.space),
         ..NodeStatus::default()
     }
 }

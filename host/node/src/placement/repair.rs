@@ -1,0 +1,87 @@
+//! Finds corruption in the background, and repairs the replicas that it has stopped.
+//!
+//! Guarantees that a repair is equivalent to restarting one replica: it keeps its log and its vote,
+//! and the node's other replicas keep serving. Out of scope: rebuilding the state, from the local
+//! snapshot (`aspen-store`) or from a peer (`recover.rs`).
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use aspen_core::ids::ShardId;
+use aspen_store::Scrub;
+use tokio::time::sleep;
+
+use crate::limits::{REPAIR_INTERVAL, REPAIR_RETRY, SCRUB_DELAY, SCRUB_PAUSE};
+use crate::placement::host::open_replica;
+use crate::replica::failed;
+use crate::replication::{LocalNode, ShardJobs};
+
+/// Reopens corrupt replicas until the node is dropped.
+pub async fn repair_replicas(node: Weak<LocalNode>) {
+    let mut jobs = ShardJobs::default();
+    loop {
+        tokio::select! {
+            biased;
+            Some((_, ())) = jobs.next() => continue,
+            () = sleep(REPAIR_INTERVAL) => {}
+        }
+        let Some(node) = node.upgrade() else { return };
+        for replica in node.replicas().filter(|replica| replica.reader.is_corrupt()) {
+            if !jobs.is_busy(replica.id) {
+                jobs.start(replica.id, repair(node.clone(), replica.id));
+            }
+        }
+    }
+}
+
+async fn repair(node: Arc<LocalNode>, shard: ShardId) {
+    // Let a running verification and the digest check see the failure.
+    sleep(REPAIR_INTERVAL).await;
+    let mut guard = node.changing(shard).lock().await;
+    let Some(replica) = node.replica(shard).filter(|it| it.reader.is_corrupt()) else { return };
+    replica.close().await;
+    // A new Raft instance assumes that everything in its log is durable.
+    if replica.log.sync().await.is_err() {
+        return;
+    }
+    node.set_replica(shard, None);
+    node.set_waiting(shard, "corrupt and is being repaired");
+    drop(replica);
+    while let Err(error) = open_replica(&node, shard).await {
+        tracing::error!("{shard} cannot be repaired: {error}");
+        node.set_waiting(shard, &format!("unavailable: {error}"));
+        drop(guard);
+        sleep(REPAIR_RETRY).await;
+        guard = node.changing(shard).lock().await;
+        if node.waiting(shard).is_none() {
+            // The replica has moved to another node.
+            return;
+        }
+    }
+    if node.replica(shard).is_some() {
+        tracing::warn!("{shard} has been repaired");
+    }
+}
+
+/// Reads the files of one replica after another, pausing for `every` between passes.
+pub async fn scrub_replicas(node: Weak<LocalNode>, every: Duration) {
+    sleep(every.min(SCRUB_DELAY)).await;
+    while let Some(router) = node.upgrade().map(|node| node.router()) {
+        for shard in router.all().chain([ShardId::SYSTEM]) {
+            let mut next = Some(Scrub::default());
+            while let Some(at) = next
+                && let Some(replica) = node.upgrade().and_then(|node| node.replica(shard))
+            {
+                let has_peers = replica.voter_count() > 1;
+                let step = replica.reader.offload(move |reader| reader.scrub(at, has_peers)).await;
+                next = step.unwrap_or_else(|error| {
+                    tracing::error!("{shard}: {}", failed(error));
+                    None
+                });
+                sleep(SCRUB_PAUSE).await;
+            }
+        }
+        tracing::info!("the scrub of all replicas has finished");
+        sleep(every).await;
+    }
+}

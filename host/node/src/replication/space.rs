@@ -1,0 +1,94 @@
+//! What a node knows about its own disk space and that of its peers.
+//!
+//! ```text
+//! reserve = margin + the largest shard (a snapshot or vacuum) + twice the memtables (a flush)
+//! ```
+//!
+//! Guarantees that the alarm is raised below the reserve, and clears only well above it. Out of
+//! scope: acting on the alarm (`space_alarm.rs`, `compaction.rs`).
+
+use std::collections::BTreeSet;
+
+use aspen_core::ids::NodeId;
+use aspen_core::sync::Mutex;
+use aspen_protocol::SpaceStatus;
+use aspen_store::DiskSpace;
+
+use crate::limits::{SPACE_MARGIN_BYTES, SPACE_MARGIN_DIVISOR, SPACE_SLACK_DIVISOR};
+
+/// The latest measurement of this node's disk, and the alarms of all nodes.
+#[derive(Default)]
+pub struct NodeSpace {
+    status: Mutex<SpaceStatus>,
+    /// The running nodes whose alarm is raised, including this one.
+    alarmed: Mutex<BTreeSet<NodeId>>,
+}
+
+impl NodeSpace {
+    pub fn status(&self) -> SpaceStatus {
+        *self.status.lock()
+    }
+
+    /// Records a measurement. `maintenance` is the part of the reserve that depends on the data.
+    pub fn update(&self, DiskSpace { total, free }: DiskSpace, maintenance: u64) -> SpaceStatus {
+        let reserve = margin(total) + maintenance;
+        let is_alarmed = free < reserve + self.alarm_slack().unwrap_or(0);
+        let status = SpaceStatus { total, free, reserve, is_alarmed };
+        *self.status.lock() = status;
+        status
+    }
+
+    /// Returns the bytes described by [`SPACE_SLACK_DIVISOR`], if this node's alarm is raised.
+    pub fn alarm_slack(&self) -> Option<u64> {
+        let status = self.status();
+        status.is_alarmed.then_some(margin(status.total) / SPACE_SLACK_DIVISOR)
+    }
+
+    /// Returns false if flushing a memtable of this size could fill the disk.
+    pub fn can_flush(&self, memtable_bytes: u64) -> bool {
+        let SpaceStatus { total, free, is_alarmed, .. } = self.status();
+        !is_alarmed || DiskSpace { total, free }.fits_briefly(memtable_bytes)
+    }
+
+    /// Returns the running nodes whose alarm is raised.
+    pub fn alarmed(&self) -> BTreeSet<NodeId> {
+        self.alarmed.lock().clone()
+    }
+
+    /// Records whether `node` is running with its alarm raised.
+    pub fn report(&self, node: NodeId, is_alarmed: bool) {
+        let mut alarmed = self.alarmed.lock();
+        if is_alarmed {
+            alarmed.insert(node);
+        } else {
+            alarmed.remove(&node);
+        }
+    }
+}
+
+fn margin(total: u64) -> u64 {
+    SPACE_MARGIN_BYTES.min(total / SPACE_MARGIN_DIVISOR)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the alarm after each measurement. Sizes are in MiB.
+    fn alarms<const N: usize>(total: u64, maintenance: u64, free: [u64; N]) -> [bool; N] {
+        let space = NodeSpace::default();
+        let disk = |free: u64| DiskSpace { total: total << 20, free: free << 20 };
+        free.map(|free| space.update(disk(free), maintenance << 20).is_alarmed)
+    }
+
+    #[test]
+    fn alarm_clears_only_well_above_the_reserve() {
+        assert_eq!(alarms(200, 10, [60, 59, 72, 73, 60]), [false, true, true, false, false]);
+    }
+
+    #[test]
+    fn reserve_of_a_large_disk_depends_on_the_data() {
+        assert_eq!(alarms(2_000_000, 100, [1_000]), [false]);
+        assert_eq!(alarms(2_000_000, 100_000, [101_000, 100_000]), [false, true]);
+    }
+}

@@ -1,0 +1,104 @@
+//! Stops a shard from growing before one of its disks is full, like etcd's `NOSPACE` alarm.
+//!
+//! ```text
+//! n2 has less free space than its reserve, and says so in its responses to pings
+//! n1 leads a shard in which n2 votes, and proposes SpaceAlarm(true)
+//! every replica refuses the later entries that add data, until SpaceAlarm(false)
+//! ```
+//!
+//! Guarantees that free space affects outcomes only through the log. A node that is unreachable or
+//! has halted raises no alarm, so the others continue without it. The system group is exempt, so
+//! nodes can still be added and removed. Out of scope: reclaiming space (`compaction.rs`).
+
+use std::sync::Weak;
+
+use aspen_core::entry::{Command, Outcome};
+use aspen_core::ids::{Caller, ShardId};
+use aspen_core::refusal::Refusal;
+use aspen_core::transaction::{Operation, Transact, WriteOp};
+use aspen_protocol::SpaceStatus;
+use aspen_store::DiskSpace;
+use tokio::time::{Instant, sleep_until};
+
+use crate::limits::{ALARM_WRITE_BYTES_MAX, SPACE_CHECK_INTERVAL};
+use crate::replica::Replica;
+use crate::replication::local_node::LocalNode;
+use crate::replication::tasks::ShardJobs;
+
+/// Measures the disk and updates the alarm of the shards that this node leads, until it is dropped.
+pub async fn monitor_space(node: Weak<LocalNode>) {
+    let mut jobs = ShardJobs::default();
+    let mut next = Instant::now();
+    loop {
+        tokio::select! {
+            biased;
+            Some((_, ())) = jobs.next() => continue,
+            () = sleep_until(next) => next = Instant::now() + SPACE_CHECK_INTERVAL,
+        }
+        let Some(node) = node.upgrade() else { return };
+        measure(&node);
+        let alarmed = node.space.alarmed();
+        for replica in node.replicas().filter(|replica| replica.id != ShardId::SYSTEM) {
+            let shard = replica.id;
+            let wanted = alarmed.iter().any(|id| replica.members().get(id).is_some_and(|it| it.1));
+            let is_due = wanted != is_raised(&replica) && !jobs.is_busy(shard);
+            if is_due && node.serves(shard) && replica.has_quorum() {
+                let entry = replica.encoded_entry(Caller::LOCAL, None, Command::SpaceAlarm(wanted));
+                // After a failure, this leader or the next one tries again.
+                jobs.start(shard, async move { drop(replica.propose(entry).await) });
+            }
+        }
+    }
+}
+
+/// Under the alarm, replaces a large write with its refusal, so that it does not fill the log. The
+/// refusal is still proposed, because another attempt of the same request may have committed.
+pub fn shed_large_write(replica: &Replica, command: Command) -> Command {
+    let is_large = match &command {
+        Command::Upload(_) | Command::UploadPart(_) => true,
+        Command::Transact(transact) => is_large_put(transact),
+        _ => false,
+    };
+    if is_large && is_raised(replica) {
+        Command::Conclude(Box::new(Outcome::Refused(Refusal::DiskFull)))
+    } else {
+        command
+    }
+}
+
+fn is_large_put(transact: &Transact) -> bool {
+    let mut bytes = 0;
+    for operation in transact.operations() {
+        match operation {
+            Operation::Write(WriteOp::Set { value, .. }) => bytes += value.as_bytes().len(),
+            Operation::Write(WriteOp::Delete { .. }) => return false,
+            _ => {}
+        }
+    }
+    bytes > ALARM_WRITE_BYTES_MAX
+}
+
+fn is_raised(replica: &Replica) -> bool {
+    replica.reader.status().header.space_alarm
+}
+
+fn measure(node: &LocalNode) {
+    let Some(disk) = DiskSpace::of(&node.opener().states) else { return };
+    let mut largest: u64 = 0;
+    let mut unflushed = 0;
+    for replica in node.replicas() {
+        largest = largest.max(replica.reader.used_bytes());
+        unflushed += replica.reader.unflushed_bytes();
+    }
+    let was_alarmed = node.space.status().is_alarmed;
+    // A flush writes to the write-ahead log, and then to the state file.
+    let SpaceStatus { free, reserve, is_alarmed, .. } =
+        node.space.update(disk, largest + 2 * unflushed);
+    node.opener().log.throttle().space().set_alarm(is_alarmed);
+    node.space.report(node.id(), is_alarmed && node.disk_failure().is_none());
+    if is_alarmed && !was_alarmed {
+        tracing::warn!(free, reserve, "the disk is nearly full: writes that add data are refused");
+    } else if was_alarmed && !is_alarmed {
+        tracing::warn!(free, reserve, "the disk has free space again: the alarm is cleared");
+    }
+}

@@ -1,0 +1,37 @@
+//! [`MemoryView`]: the part of a shard's state that can be read without disk I/O.
+
+use std::sync::Arc;
+
+use aspen_core::state::Header;
+use aspen_core::two_phase::Locks;
+
+use crate::buffer::{LiveState, OverlayView};
+use crate::memtable::{Memtables, RecordCache};
+
+/// The memtables and cached records as of one batch.
+pub struct MemoryView {
+    memtables: Memtables,
+    cache: RecordCache,
+    pub header: Header,
+    pub locks: Arc<Locks>,
+    /// See [`LiveState::generation`].
+    pub generation: (u64, u64),
+}
+
+impl MemoryView {
+    pub fn new(live: &LiveState) -> Self {
+        Self {
+            memtables: live.memtables(),
+            cache: live.cache.clone(),
+            header: live.status.header,
+            locks: live.locks.clone(),
+            generation: live.generation(),
+        }
+    }
+
+    /// Returns a view on which every read that needs the file fails.
+    pub fn view(&self) -> OverlayView<'_> {
+        let cache = Some((&self.cache, self.header.revision));
+        OverlayView { batch: None, memtables: &self.memtables, cache, db: None }
+    }
+}

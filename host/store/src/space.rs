@@ -1,0 +1,109 @@
+//! Free disk space, and its use by a node's snapshots and vacuums.
+//!
+//! Guarantees that copies start only if they fit on the disk together. The simulator never sees the
+//! real disk. Out of scope: raising the space alarm (`aspen-node`).
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use crate::limits::{
+    ALARM_WASTE_BYTES_MAX, ALARM_WASTE_DIVISOR, COPY_FREE_BYTES_MIN, JOURNAL_BYTES,
+    SMALL_DISK_DIVISOR, STATE_WASTE_BYTES_MAX,
+};
+
+/// The capacity of a file system, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSpace {
+    pub total: u64,
+    /// The space available to an unprivileged process.
+    pub free: u64,
+}
+
+impl DiskSpace {
+    /// Measures the file system that holds `path`. Returns `None` if it reports no size.
+    pub fn of(path: &Path) -> Option<Self> {
+        if cfg!(madsim) {
+            return None;
+        }
+        let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        Some(Self { total: bytes(disk.f_blocks), free: bytes(disk.f_bavail) })
+    }
+
+    /// Returns true if writing `bytes` leaves space for the log and small flushes.
+    pub fn fits(self, bytes: u64) -> bool {
+        self.free >= bytes.saturating_add(self.scaled(COPY_FREE_BYTES_MIN))
+    }
+
+    /// Like [`Self::fits`], with a smaller margin, for a step that is needed to reclaim space.
+    pub fn fits_briefly(self, bytes: u64) -> bool {
+        self.free >= bytes.saturating_add(2 * JOURNAL_BYTES as u64)
+    }
+
+    /// Reduces a size that would be too large a part of this disk.
+    pub(crate) fn scaled(self, bytes: u64) -> u64 {
+        bytes.min(self.total / SMALL_DISK_DIVISOR)
+    }
+}
+
+/// The disk space that a node's replicas share. A clone is another handle to the same budget.
+#[derive(Clone, Debug, Default)]
+pub struct SpaceBudget {
+    claimed: Arc<AtomicU64>,
+    is_alarmed: Arc<AtomicBool>,
+}
+
+/// The space for a copy in progress, which is released on drop.
+#[derive(Debug)]
+pub(crate) struct SpaceClaim {
+    claimed: Arc<AtomicU64>,
+    bytes: u64,
+}
+
+impl SpaceBudget {
+    /// Sets whether even small amounts of space are worth a vacuum or a new snapshot.
+    pub fn set_alarm(&self, is_raised: bool) {
+        self.is_alarmed.store(is_raised, Ordering::Relaxed);
+    }
+
+    /// Claims space on the disk that holds `path`, if it fits in addition to the other claims.
+    pub(crate) fn claim(&self, path: &Path, bytes: u64) -> Option<SpaceClaim> {
+        let all = self.claimed.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let claim = SpaceClaim { claimed: self.claimed.clone(), bytes };
+        DiskSpace::of(path).is_none_or(|disk| disk.fits(all)).then_some(claim)
+    }
+
+    /// Returns the unused space above which a file with `used` bytes of data is rewritten.
+    pub(crate) fn waste_max(&self, used: u64) -> u64 {
+        if self.is_alarmed.load(Ordering::Relaxed) {
+            ALARM_WASTE_BYTES_MAX.max(used / ALARM_WASTE_DIVISOR)
+        } else {
+            STATE_WASTE_BYTES_MAX.max(used)
+        }
+    }
+}
+
+impl Drop for SpaceClaim {
+    fn drop(&mut self) {
+        self.claimed.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(madsim))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn storage_concurrent_copies_must_fit_together() {
+        let dir = tempfile::tempdir().unwrap();
+        let budget = SpaceBudget::default();
+        let total = DiskSpace::of(dir.path()).unwrap().total;
+        assert!(budget.claim(dir.path(), total).is_none());
+        let unmeasured = budget.claim(Path::new("/nowhere/at/all"), total).unwrap();
+        assert!(budget.claim(dir.path(), 1).is_none());
+        drop(unmeasured);
+        assert!(budget.claim(dir.path(), 1).is_some());
+    }
+}

@@ -1,0 +1,43 @@
+//! Detects a write-ahead log that has lost frames that a checkpoint had begun to copy.
+//!
+//! SQLite discards a WAL from its first invalid frame on. That normally leaves an older state, from
+//! which Raft continues. After an unfinished checkpoint, it leaves a mix of old and new pages, all
+//! with valid checksums. Guarantees that such a state is reported as corrupt.
+
+use std::path::Path;
+
+use aspen_core::codec::{decode, encode};
+use rusqlite::Connection;
+use snafu::ensure;
+
+use super::error::{CheckSnafu, StateFileError};
+use crate::error::StoreError;
+use crate::files::{self, CHECKPOINT_SUFFIX};
+use crate::types::LogId;
+
+/// Records that the synced WAL of `database` reaches `applied`, and whether all of it is durable in
+/// the database. A disk without space for the marker still needs its checkpoints.
+pub fn write(database: &Path, applied: Option<LogId>, is_copied: bool) -> Result<(), StoreError> {
+    let path = files::with_suffix(database, CHECKPOINT_SUFFIX);
+    let content = encode(&(applied.map(|it| it.index), is_copied));
+    files::replace(&path, &content).or_else(|_| files::remove(&path))
+}
+
+/// Removes the marker once the WAL is empty.
+pub fn remove(database: &Path) -> Result<(), StoreError> {
+    files::remove(&files::with_suffix(database, CHECKPOINT_SUFFIX))
+}
+
+/// Checks a newly opened state, whose last entry is `applied`.
+pub fn check(db: &Connection, path: &Path, applied: Option<LogId>) -> Result<(), StateFileError> {
+    let content = std::fs::read(files::with_suffix(path, CHECKPOINT_SUFFIX)).unwrap_or_default();
+    let Ok((synced, is_copied)) = decode::<(Option<u64>, bool)>(&content) else { return Ok(()) };
+    let is_whole = applied.map(|it| it.index) >= synced && (is_copied || frames(db)?.0 > 0);
+    ensure!(is_whole, CheckSnafu { report: "the write-ahead log has lost checkpointed frames" });
+    Ok(())
+}
+
+/// Returns the number of committed frames in the WAL, and how many of them have been copied.
+pub fn frames(db: &Connection) -> Result<(i64, i64), rusqlite::Error> {
+    db.query_row("PRAGMA wal_checkpoint(NOOP)", [], |row| Ok((row.get(1)?, row.get(2)?)))
+}

@@ -1,0 +1,297 @@
+//! Corrupts every kind of file, and compares all responses with a model.
+//!
+//! No response may be wrong, and a request may fail only if no intact copy exists.
+//! `CORRUPTION_ROUNDS` sets the number of rounds; three apply every fault to every file. A seed
+//! determines the fault and its position, but the contents of the files vary between runs. Out of
+//! scope: the log after a crash (`docs/internals/testing.md`).
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use aspen_client::{Client, Error, KeyRange, ScanOptions, WatchFrom, WatchOptions};
+use aspen_core::ids::ShardId;
+use aspen_node::Timing;
+use aspen_protocol::ReplicaStatus;
+use aspen_tests::cluster::{Cluster, pause};
+use aspen_tests::lone_node::until;
+use aspen_tests::tamper::{files, flip, overwrite, state_file};
+use futures::{StreamExt, stream};
+use tokio::time::timeout;
+
+const SHARD: ShardId = ShardId::new(0);
+const KEYS: usize = 50;
+const PAGE_BYTES: usize = 4096;
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The wait for a shard that may never recover. It affects only the counts.
+const LOSS_WAIT: Duration = Duration::from_secs(3);
+
+/// Cases spend most of their time waiting for elections and repairs.
+const CONCURRENT_CASES: usize = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    State,
+    Wal,
+    Snapshot,
+    Manifest,
+    Changes,
+    Log,
+    Journal,
+}
+
+const FILES: [(Kind, &str, &str); 7] = [
+    (Kind::State, "shard-0", "state-*.db"),
+    (Kind::Wal, "shard-0", "state-*.db-wal"),
+    (Kind::Snapshot, "shard-0", "snapshot-*.db"),
+    (Kind::Manifest, "shard-0", "snapshot*.meta"),
+    (Kind::Changes, "shard-0", "changes-*.log"),
+    (Kind::Log, "log", "*.redb"),
+    (Kind::Journal, "log", "journal*"),
+];
+
+type Counts = BTreeMap<&'static str, usize>;
+
+/// Every write, in order. `None` is a deletion.
+#[derive(Default)]
+struct Model(Vec<(Vec<u8>, Option<Vec<u8>>)>);
+
+impl Model {
+    async fn write(&mut self, client: &Client, count: usize) {
+        for n in self.0.len()..self.0.len() + count {
+            let key = format!("k{:02}", n % KEYS).into_bytes();
+            // Some values need overflow pages.
+            let value = format!("{n:06}").repeat([100, 100, 1_000][n % 3]).into_bytes();
+            let value = (n < KEYS || n % 9 != 1).then_some(value);
+            match &value {
+                Some(value) => client.put(&key, value).await.unwrap(),
+                None => client.delete(&key).await.unwrap(),
+            };
+            self.0.push((key, value));
+        }
+    }
+
+    /// Panics on a wrong response.
+    async fn compare(&self, client: &Client, case: &str, correct: &mut usize) -> Result<(), Error> {
+        let mut expect = |is_correct: bool, what: &str| {
+            assert!(is_correct, "{case}: wrong {what}");
+            *correct += 1;
+        };
+        let latest = BTreeMap::from_iter(self.0.iter().map(|it| (&it.0[..], it.1.as_deref())));
+        for (key, value) in &latest {
+            let found = client.get(key).await?;
+            expect(found.as_ref().map(|it| it.value.as_bytes()) == *value, "get");
+        }
+        let mut rows = Vec::from_iter(latest.iter().filter_map(|(key, it)| Some((*key, (*it)?))));
+        for reverse in [false, true] {
+            let options = ScanOptions::default().reverse(reverse);
+            let items = client.scan_all(KeyRange::prefix("k"), options).await?;
+            let found = items.iter().map(|it| (it.key.as_bytes(), it.record.value.as_bytes()));
+            expect(Vec::from_iter(found) == rows, "scan");
+            rows.reverse();
+        }
+        let options = WatchOptions::default().from(WatchFrom::Start);
+        let mut watch = client.watch(KeyRange::prefix("k"), options).await?;
+        for (key, value) in &self.0 {
+            let changes = watch.recv().await?.changes;
+            let found = changes.iter().map(|change| {
+                let after = change.after.as_ref().and_then(|it| it.value.as_ref());
+                (change.key.as_bytes(), after.map(|it| it.as_bytes()))
+            });
+            expect(found.eq([(&key[..], value.as_deref())]), "change");
+        }
+        client.put("other", "").await.map(drop)
+    }
+}
+
+fn status(cluster: &Cluster, node: usize) -> ReplicaStatus {
+    cluster.servers[node].as_ref().unwrap().node().shard_status(SHARD).unwrap()
+}
+
+fn replica(cluster: &Cluster, node: usize) -> PathBuf {
+    cluster.directory(node).join("shard-0")
+}
+
+/// Starts a cluster whose nodes have purged their logs, and have data in every kind of file.
+async fn filled(nodes: usize) -> (Cluster, Client, Model) {
+    let digest_check = Duration::from_millis(100);
+    let timing = Timing { snapshot_interval: 100, log_keep: 5, digest_check, ..Timing::default() };
+    let mut cluster = Cluster::with_timing(nodes as u16, timing).await;
+    let client = cluster.client().await;
+    let mut model = Model::default();
+    client.put("rare", "unread".repeat(2_000)).await.unwrap();
+    model.write(&client, 60).await;
+    client.close().await;
+    // A restart checkpoints these writes. The snapshot flushes the next ones to the WAL.
+    for node in 0..nodes {
+        cluster.equal_digests().await;
+        cluster.stop_node(node).await;
+        cluster.start_node(node).await;
+    }
+    let client = cluster.client().await;
+    until("the logs are purged", async || {
+        model.write(&client, 1).await;
+        (0..nodes).all(|node| status(&cluster, node).first.get() > 60)
+    })
+    .await;
+    // Restarted nodes keep their files unless they repair them.
+    cluster.timing.snapshot_interval = 10_000;
+    model.write(&client, 5).await;
+    cluster.equal_digests().await;
+    (cluster, client, model)
+}
+
+/// Corrupts pages that hold data, in one of the matching files. Returns the name of the fault.
+fn corrupt(dir: &Path, pattern: &str, seed: usize) -> &'static str {
+    let mut state = seed as u64;
+    let mut below = |end: usize| {
+        state = seahash::hash(&state.to_le_bytes());
+        state as usize % end
+    };
+    let paths = files(dir, pattern);
+    let path = &paths[below(paths.len())];
+    let bytes = fs::read(path).unwrap();
+    let size = PAGE_BYTES.min(bytes.len() / 2);
+    let mut pages = Vec::from_iter((0usize..).step_by(size).zip(bytes.chunks_exact(size)));
+    pages.retain(|(_, page)| page.iter().any(|byte| *byte != 0));
+    let (at, page) = pages.swap_remove(below(pages.len()));
+    match seed % 3 {
+        0 => {
+            let byte = below(size);
+            overwrite(path, at + byte, &[page[byte] ^ (1 << below(8))]);
+            "flipped bits"
+        }
+        1 => {
+            overwrite(path, at, &vec![0; size]);
+            "zeroed pages"
+        }
+        _ => {
+            let (other_at, other) = pages[below(pages.len())];
+            overwrite(path, at, other);
+            overwrite(path, other_at, page);
+            "swapped pages"
+        }
+    }
+}
+
+async fn run_case(nodes: usize, seed: usize) -> (Kind, Counts) {
+    let (kind, dir, pattern) = FILES[seed / 2 % FILES.len()];
+    // A clean shutdown deletes the journal.
+    let is_running = seed % 2 == 1 || kind == Kind::Journal;
+    let case = format!("seed {seed}, {nodes} nodes, {kind:?}, running: {is_running}");
+    let is_log = matches!(kind, Kind::Log | Kind::Journal);
+    // Losing the state as well makes the node use its snapshot.
+    let loses_state = !is_running && matches!(kind, Kind::Snapshot | Kind::Manifest);
+    let has_copy = nodes > 1 || !(is_log || loses_state || kind == Kind::Changes);
+
+    let (mut cluster, client, model) = filled(nodes).await;
+    let victim = cluster.leader().await;
+    let state = state_file(&replica(&cluster, victim));
+    if !is_running {
+        let open = [state.clone(), state.with_extension("db-wal")];
+        let open = open.map(|path| (fs::read(&path).unwrap(), path));
+        cluster.stop_node(victim).await;
+        if kind == Kind::Wal {
+            // Undo the shutdown's checkpoint, as if the node had crashed.
+            open.iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+        } else if loses_state {
+            fs::remove_file(&state).unwrap();
+        }
+    }
+    let fault = corrupt(&cluster.directory(victim).join(dir), pattern, seed);
+    let mut counts = Counts::from([(fault, 1)]);
+
+    let check = async |counts: &mut Counts| {
+        let served = timeout(if has_copy { PATIENCE } else { LOSS_WAIT }, async {
+            model.compare(&client, &case, counts.entry("correct responses").or_default()).await?;
+            // This covers the victim even if it has served no read.
+            let verify = async || client.admin().verify_shard(SHARD, |_| {}).await;
+            while !is_log && !verify().await.is_ok_and(|it| it.is_equal()) {
+                pause().await;
+            }
+            Ok::<(), Error>(())
+        });
+        let served = served.await;
+        let is_served = matches!(served, Ok(Ok(())));
+        assert!(is_served || !has_copy, "{case}: {served:?} after {counts:?}");
+        *counts.entry("unavailable").or_default() += usize::from(!is_served);
+    };
+    if is_running {
+        check(&mut counts).await;
+        // Caches may have hidden the corruption so far.
+        cluster.stop_node(victim).await;
+    }
+    match cluster.try_start_node(victim).await {
+        Ok(server) => cluster.servers[victim] = Some(server),
+        Err(error) => {
+            assert!(is_log || !has_copy, "{case}: {error:?}");
+            counts.insert("refused to start", 1);
+        }
+    }
+    if cluster.servers.iter().any(Option::is_some) {
+        check(&mut counts).await;
+    }
+    counts.insert("states set aside", files(&replica(&cluster, victim), "*.corrupt").len());
+    client.close().await;
+    cluster.stop().await;
+    (kind, counts)
+}
+
+async fn run_cases(nodes: usize) {
+    let rounds: usize = std::env::var("CORRUPTION_ROUNDS").map_or(1, |it| it.parse().unwrap());
+    // The offset gives the two cluster sizes different faults.
+    let seeds = stream::iter(nodes..nodes + rounds * 2 * FILES.len());
+    let cases = seeds.map(|seed| Box::pin(run_case(nodes, seed)));
+    let mut totals = BTreeMap::<Kind, Counts>::new();
+    for (kind, counts) in cases.buffer_unordered(CONCURRENT_CASES).collect::<Vec<_>>().await {
+        for (name, count) in counts {
+            *totals.entry(kind).or_default().entry(name).or_default() += count;
+        }
+    }
+    totals.iter().for_each(|(kind, counts)| println!("{nodes} nodes, {kind:?}: {counts:?}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn corruption_on_a_single_node_never_causes_a_wrong_response() {
+    run_cases(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn corruption_on_one_of_three_nodes_loses_nothing() {
+    run_cases(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn corruption_of_a_stored_key_does_not_make_it_absent() {
+    let mut cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    client.put("account-b", "100").await.unwrap();
+    cluster.stop_node(0).await;
+    flip(&state_file(&replica(&cluster, 0)), "account-b");
+    cluster.start_node(0).await;
+    assert_eq!(client.get("account-b").await.unwrap().unwrap().value.as_bytes(), b"100");
+    assert_eq!(client.get("account-c").await.unwrap(), None);
+    client.close().await;
+    cluster.stop().await;
+}
+
+/// The second repair needs the snapshot from the first.
+#[tokio::test(flavor = "multi_thread")]
+async fn corruption_that_no_request_reads_is_repaired_by_the_scrub() {
+    let (mut cluster, client, model) = filled(1).await;
+    cluster.timing.scrub = Duration::from_millis(100);
+    for pattern in ["snapshot-*.db", "state-*.db"] {
+        cluster.stop_node(0).await;
+        let path = files(&replica(&cluster, 0), pattern).remove(0);
+        flip(&path, "unread");
+        cluster.start_node(0).await;
+        until(pattern, async || !path.exists() && status(&cluster, 0).failed.is_none()).await;
+        model.compare(&client, pattern, &mut 0).await.unwrap();
+    }
+    let found = client.get("rare").await.unwrap().unwrap();
+    assert_eq!(found.value.as_bytes(), "unread".repeat(2_000).as_bytes());
+    client.close().await;
+    cluster.stop().await;
+}
