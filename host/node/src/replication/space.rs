@@ -44,10 +44,10 @@ impl NodeSpace {
         status.is_alarmed.then_some(margin(status.total) / SPACE_SLACK_DIVISOR)
     }
 
-    /// Returns false if flushing a memtable of this size could fill the disk.
+    /// Returns false if the flush and checkpoint of a memtable of this size could fill the disk.
     pub fn can_flush(&self, memtable_bytes: u64) -> bool {
         let SpaceStatus { total, free, is_alarmed, .. } = self.status();
-        !is_alarmed || DiskSpace { total, free }.fits_briefly(memtable_bytes)
+        !is_alarmed || DiskSpace { total, free }.fits_briefly(2 * memtable_bytes)
     }
 
     /// Returns the running nodes whose alarm is raised.

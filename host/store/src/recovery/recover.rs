@@ -28,6 +28,7 @@ use super::install::{create, foreign, install};
 use crate::error::{ChangeLogLostSnafu, FileSnafu, StateLostSnafu, StoreError, state_error};
 use crate::files;
 use crate::snapshot::{Snapshot, Snapshots};
+use crate::space::DiskSpace;
 use crate::state::{Owner, SqliteState, StateFile, is_corruption, newest, sync};
 use crate::throttle::IoThrottle;
 use crate::types::LogId;
@@ -102,6 +103,13 @@ pub fn recover(
     state.pins = snapshots.pins();
     let reclaimed = state.reclaim_segments(&IoThrottle::unlimited());
     reclaimed.map_err(state_error("deleting unused segments", &state.file.path))?;
+    // A flush that filled the disk leaves a WAL of uncommitted frames.
+    if state.wal_bytes() > 0
+        && DiskSpace::of(dir).is_some_and(|it| !it.fits(state.wal_bytes()))
+        && state.can_checkpoint()
+    {
+        state.checkpoint().map_err(state_error("checkpointing", &state.file.path))?;
+    }
     // Raft may purge the log up to the reported applied entry, so the state must be durable.
     sync(&state.file.path, &IoThrottle::unlimited())?;
     #[cfg(madsim)]
