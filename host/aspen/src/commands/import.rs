@@ -106,7 +106,11 @@ pub async fn bootstrap(data: &Path, options: &Import) -> Result<(), Failure> {
     let fill = async |node: &ShardedRaftNode| {
         let client = node.client().await?;
         tokio_real::select! {
-            done = import(&client, entries, options) => done,
+            done = import(&client, entries, options) => done.map_err(|failure| {
+                // The space alarm's remedies apply only to a running cluster.
+                let is_full = failure.message == aspen_client::Refusal::DiskFull.to_string();
+                if is_full { out_of_space("the disk is nearly full") } else { failure }
+            }),
             failure = wait_for_disk_failure(node) => Err(failure),
         }
     };
@@ -121,10 +125,14 @@ pub async fn bootstrap(data: &Path, options: &Import) -> Result<(), Failure> {
 pub async fn wait_for_disk_failure(node: &ShardedRaftNode) -> Failure {
     loop {
         if let Some(reason) = node.disk_failure() {
-            return Failure::other(format!("{reason}\nfree disk space, and run the command again"));
+            return out_of_space(&reason);
         }
         tokio_real::time::sleep(Duration::from_millis(100)).await;
     }
+}
+
+fn out_of_space(reason: &str) -> Failure {
+    Failure::other(format!("{reason}\nfree disk space, and run the command again"))
 }
 
 fn report(options: &Import, (written, existed): (u64, u64), notes: &Notes) -> Result<(), Failure> {
