@@ -16,6 +16,7 @@ import pages
 import peers
 import revisions
 import scale
+import soak
 import storage
 import tpcc
 import train
@@ -23,7 +24,8 @@ import transfers
 from system import ROOT, Failure, describe, log
 
 BENCHMARKS = {
-    "peers": peers, "scale": scale, "storage": storage, "tpcc": tpcc, "transfers": transfers,
+    "peers": peers, "scale": scale, "soak": soak, "storage": storage, "tpcc": tpcc,
+    "transfers": transfers,
 }
 
 
@@ -94,7 +96,7 @@ def parse():
         ("--shards", positive(int), 1, "number of shards for put and get"),
     ).add_argument(
         "names", nargs="*", metavar="NAME",
-        help=f"a workload ({', '.join(revisions.WORKLOADS)}; all by default) or a scenario "
+        help=f"a workload ({', '.join(revisions.WORKLOADS)}; all by default), tpcc, or a scenario "
         f"({', '.join(revisions.SCENARIOS)})")
     command(
         "scale", "measure three nodes that have more data than memory", *common,
@@ -102,6 +104,15 @@ def parse():
         ("--memory", positive(int), 2048, "each node's memory in MiB, including the page cache"),
         ("--shards", positive(int), 8, "number of shards"),
         ("--seconds", positive(float), 180, "duration of a put workload on the large database"),
+        ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
+    )
+    command(
+        "soak", "run TPC-C on three nodes with little memory, a crash and a replacement", *common,
+        ("--seconds", positive(float), 1800, "duration of the load"),
+        ("--warehouses", positive(int), 12, "number of warehouses"),
+        ("--percent", positive(int), 100, "share of the specified customers and items"),
+        ("--memory", positive(int), 512, "each node's memory in MiB, including the page cache"),
+        ("--shards", positive(int), 8, "number of shards"),
         ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
     )
     command(

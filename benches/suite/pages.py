@@ -30,6 +30,7 @@ def generate(output):
     yield section("docs/performance.md", performance(peers) if peers else [])
     yield section("docs/operations/sizing.md", sizing(scale) if scale else [])
     yield section("docs/storage.md", storage(disk) if disk else [])
+    yield section("docs/soak.md", soak(saved("soak")) if saved("soak") else [])
     yield section("docs/tpcc.md", orders(tpcc) if tpcc else [])
     yield section("docs/transfers.md", transfers(bank) if bank else [])
     if peers:
@@ -221,6 +222,28 @@ def storage(results):
     yield table(["", "this build", *(["baseline", "ratio"] if baseline else [])], (
         [name, number(value), *(compared(name, value) if baseline else [])]
         for name, value in sorted(current["results"].items())))
+    yield provenance(results)
+
+
+def soak(results):
+    def size(it):
+        return f"{it >> 20:,} MiB ({it / results['memory_limit']:.2f}x the limit)"
+
+    periods, (before, after) = results["periods"], results["state_bytes"]
+    low, middle, high = (number(it(run["rate"] for run in periods)) for it in (min, median, max))
+    yield (
+        "{warehouses} warehouses on {shards} shards, with {terminals} terminals for {seconds:,g} s. "
+        "See the raw [results](../benches/results/soak.json).").format(**results)
+    yield table(["", "result"], [
+        ("memory limit of each node", f"{results['memory_limit'] >> 20:,} MiB"),
+        ("database files on each node, before", size(before)),
+        ("database files on each node, after", size(after)),
+        ("peak resident memory", size(results["peak_bytes"])),
+        ("transactions", f"{results['commits']:,}"),
+        (f"per second, median of {len(periods)} periods", f"{middle} ({low} to {high})"),
+        ("slowest transaction", f"{max(it['max_ms'] for it in periods) / 1000:.1f} s"),
+        *((f"{name} under load", f"{it:.0f} s") for name, it in results["times"].items()),
+    ])
     yield provenance(results)
 
 

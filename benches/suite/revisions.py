@@ -4,12 +4,14 @@ Guarantees that both sides use the plain release profile, without LTO or PGO. Ea
 load generator and examples, because protocols and SDKs change between revisions.
 """
 
+import contextlib
 import os
 import re
 import statistics
 from argparse import Namespace
 from collections import defaultdict
 
+import tpcc
 from stores import Aspen
 from system import ROOT, Failure, log, run
 
@@ -24,14 +26,18 @@ RESULT = re.compile(r"^(.*?) += +(\S+) (.*)$", re.M)
 
 def compare(options, directory):
     names = options.names or WORKLOADS
-    if unknown := set(names) - {*WORKLOADS, *SCENARIOS}:
-        raise Failure(f"unknown benchmark {min(unknown)}; use {', '.join(WORKLOADS + SCENARIOS)}")
+    if unknown := set(names) - set(known := [*WORKLOADS, "tpcc", *SCENARIOS]):
+        raise Failure(f"unknown benchmark {min(unknown)}; use {', '.join(known)}")
     trees = {"base": check_out(options.base)} if options.base else {}
     trees["this tree"] = ROOT
     builds = [(side, build(tree, directory / f"{side}.wasm")) for side, tree in trees.items()]
     results = defaultdict(lambda: defaultdict(list))
+    if "tpcc" in names:
+        for side, result in measure_tpcc(builds, options, directory):
+            results["tpcc (per second)"][side].append(result["rate"])
+            results["tpcc (ms of server CPU)"][side].append(result["cpu_ms"])
     for number in range(options.rounds):
-        for name in names:
+        for name in (it for it in names if it != "tpcc"):
             for side, built in builds[::-1] if number % 2 else builds:
                 log(f"round {number + 1} of {options.rounds}: {name}, {side}")
                 for case, value, unit in measure(name, built, options, directory):
@@ -76,6 +82,21 @@ def measure(name, built, options, directory):
         yield f"{name}, 1 in flight", result["p50_ms"], "ms p50"
         store.audit("keys", "put")
         store.audit("accounts", "transfer")
+
+
+def measure_tpcc(builds, options, directory):
+    """Yields the side and result of each run. Both sides run this tree's `examples/tpcc`."""
+    settings = dict(warehouses=4, percent=100, shards=8, seconds=4 * options.seconds)
+    files, stores = tpcc.generate(Namespace(**settings), directory), {}
+    with contextlib.ExitStack() as stack:
+        for side, built in builds:
+            log(f"loading tpcc, {side}")
+            store = tpcc.Aspen(directory / side, Namespace(**vars(built), **settings), 1, 2)
+            stores[side] = stack.enter_context(store)
+            store.populate(files)
+        for _ in range(options.rounds):
+            for side, store in stores.items():
+                yield side, tpcc.turn(stores.values(), store, "standard", (256, 1), 1)
 
 
 def print_table(results, sides):

@@ -18,6 +18,7 @@ class Store(Servers):
         super().__init__(directory)
         self.options, self.keys, self.checksums = options, keys, Counter()
         self.replicas, self.nodes = replicas, range(1, replicas + 1)
+        self.commits, self.turns = Counter(), 0
 
     def generator(self):
         return self.options.peer_load

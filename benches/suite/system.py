@@ -70,12 +70,15 @@ class Servers(contextlib.AbstractContextManager):
         return (self.directory / f"{node}.log").read_text()
 
     def stop(self, node, how):
-        self.processes[node].send_signal(how)
-        self.processes[node].wait()
-        return self.processes.pop(node).returncode
+        process = self.processes.pop(node)
+        process.send_signal(how)
+        try:
+            return process.wait()
+        finally:
+            process.kill()
 
     def check_running(self):
-        if any(process.poll() is not None for process in self.processes.values()):
+        if any(process.poll() is not None for process in list(self.processes.values())):
             raise Failure("a server exited")
 
     def wait(self, what, probe, seconds=120):

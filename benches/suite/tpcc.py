@@ -9,7 +9,6 @@ import os
 import signal
 import sys
 import time
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -28,15 +27,18 @@ class Aspen(stores.Aspen):
     def populate(self, files):
         """Starts and loads the store. Returns its version, its rows and their size on one node."""
         version, _ = self.start(self.options.shards)
-        run(self.options.aspen, "build", EXAMPLE, "-o", files / "tpcc.wasm")
-        self.cli("upload", files / "tpcc.wasm", "--name", "tpcc")
-        rows = sum(self.cli("table", "import", it, files / f"{it}.csv")["written"] for it in TABLES)
+        rows = self.import_tables(files)
         # A graceful shutdown flushes the memtables.
         self.stop(1, signal.SIGTERM)
         size = sum(it.stat().st_size for it in self.directory.glob("1/**/state*.db*"))
         self.start_node(1)
         self.wait("the restart", self.is_settled)
         return version, rows, size
+
+    def import_tables(self, files):
+        run(self.options.aspen, "build", EXAMPLE, "-o", files / "tpcc.wasm")
+        self.cli("upload", files / "tpcc.wasm", "--name", "tpcc")
+        return sum(self.cli("table", "import", it, files / f"{it}.csv")["written"] for it in TABLES)
 
     def export(self, table):
         words = ("--connect", self.address(), "table", "export", table, "--csv")
@@ -75,10 +77,7 @@ def measure(options, directory):
     if options.kill and options.replicas < 3:
         raise Failure("--kill requires --replicas 3")
     peers.install_peers(options)
-    files = directory / "population"
-    log("generating the population")
-    scale = ("--warehouses", options.warehouses, "--percent", options.percent)
-    run(sys.executable, EXAMPLE / "populate.py", files, *scale)
+    files = generate(options, directory)
     with (
         Aspen(directory / "aspen", options, options.replicas, 2) as aspen,
         Postgres(directory / "postgres", options, options.replicas, 2) as postgres,
@@ -88,7 +87,6 @@ def measure(options, directory):
             log(f"loading {store.NAME}")
             version, rows, size = store.populate(files)
             log(f"  {rows:,} rows, {size / rows:.0f} bytes each")
-            store.commits, store.turns = Counter(), 0
             results[store] = dict(store=store.NAME, version=version, rows=rows, bytes=size, runs=[])
         for store, result in results.items():
             result["trials"] = [turn(results, store, options.mix, it, 0.3) for it in store.CLIENTS]
@@ -106,6 +104,14 @@ def measure(options, directory):
             audit(store, files)
     settings = ("warehouses", "percent", "replicas", "shards", "mix", "rounds")
     return {it: getattr(options, it) for it in settings} | {"stores": list(results.values())}
+
+
+def generate(options, directory):
+    """Returns a directory with the initial population as CSV files."""
+    log("generating the population")
+    scale = ("--warehouses", options.warehouses, "--percent", options.percent)
+    run(sys.executable, EXAMPLE / "populate.py", directory / "population", *scale)
+    return directory / "population"
 
 
 def turn(both, store, mix, clients, share):

@@ -101,6 +101,7 @@ impl Replica {
     /// necessary round trips.
     pub async fn transfer_leadership(&self, to: NodeId, limit: Duration) -> bool {
         let me = *self.raft.node_id();
+        tracing::info!("{}: transferring leadership to {to}", self.reader.shard());
         let to = to.get();
         if self.raft.trigger().transfer_leader(to).await.is_err() {
             return false;
