@@ -61,7 +61,9 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
         check_segment(&changes, &segment, &progress)
             .map_err(|error| with_valid_ranges(files, error))?;
     }
-    let differences = match Restorable::find(files, None) {
+    // Unlike a restore, a check fails if no full backup follows the last gap.
+    let restorable = latest(files).and_then(|(_, time)| Restorable::find(files, Some(time)));
+    let differences = match restorable {
         Err(_) if is_trusted => vec![],
         latest => latest?.differences().to_vec(),
     };

@@ -71,6 +71,12 @@ pub enum BackupError {
         path.display(), exact_time(*time), format_ranges(ranges)
     ))]
     NoRestorePoint { path: PathBuf, time: Timestamp, ranges: Vec<(Timestamp, Timestamp)> },
+    /// The chain of segments has restarted, and its first full backup is not complete.
+    #[snafu(display(
+        "{} has a gap after {}, its latest restore point; later changes need a new full backup",
+        path.display(), exact_time(*latest)
+    ))]
+    Gap { path: PathBuf, latest: Timestamp },
     /// The directory for a continuous backup contains unrelated files.
     #[snafu(display("{} is not a continuous backup: use a new directory or one created by `aspen \
         backup follow`", path.display()))]

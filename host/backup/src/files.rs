@@ -14,7 +14,7 @@ use std::sync::Arc;
 use age::stream::StreamWriter;
 use age::{Decryptor, Encryptor, x25519};
 use aspen_core::sync::Mutex;
-use aspen_node::replace_file;
+use aspen_node::{DirectoryError, replace_file};
 use snafu::{ResultExt, ensure};
 
 use super::error::*;
@@ -171,7 +171,11 @@ impl Files {
         let partial = format!("{name}.partial");
         let mut file = self.create(&partial)?;
         let written = file.write_all(bytes).and_then(|()| file.finish());
-        let renamed = written.and_then(|()| std::fs::rename(self.directory.join(partial), &path));
+        let renamed = written.and_then(|()| std::fs::rename(self.directory.join(&partial), &path));
+        if renamed.is_err() {
+            // The write's error is the one to report.
+            let _ = self.remove(&partial);
+        }
         renamed.context(IoSnafu { what: "write", path })?;
         self.move_to_stream(&name)
     }
@@ -210,7 +214,10 @@ impl Files {
     pub fn replace(&self, name: &str, text: &[u8]) -> Result<(), BackupError> {
         let path = self.directory.join(name);
         replace_file(&path, text)
-            .map_err(std::io::Error::other)
+            .map_err(|error| match error {
+                DirectoryError::Io { source, .. } => source,
+                error => std::io::Error::other(error),
+            })
             .context(IoSnafu { what: "write", path })
     }
 
@@ -248,5 +255,27 @@ impl Write for Sink {
             Sink::Plain(file) => file.flush(),
             Sink::Encrypted(file) => file.flush(),
         }
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_write_names_its_cause_and_leaves_no_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = Files::new(directory.path(), Keys::default());
+        for temporary in ["a.new", "a.json.partial"] {
+            std::os::unix::fs::symlink("/dev/full", directory.path().join(temporary)).unwrap();
+        }
+        let path = directory.path().join("a.json");
+        let expected = format!("cannot write {}: No space left", path.display());
+        for written in [files.replace("a.json", b"{}"), files.save("a.json", b"{}")] {
+            let error = written.unwrap_err();
+            assert!(error.is_disk_full() && error.to_string().starts_with(&expected), "{error}");
+        }
+        assert_eq!(directory.path().read_dir().unwrap().count(), 0);
     }
 }

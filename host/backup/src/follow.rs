@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! changes   | watch from the last token | watermark | segment up to it | repeat every few seconds
-//! base      | a full backup at the start, then daily; old ones are pruned
+//! base      | a full backup at the start, then daily; old ones are pruned as they expire
 //! ```
 //!
 //! Guarantees a gapless chain across process restarts, node failures and disconnects, as long as
@@ -46,6 +46,10 @@ const STOP_WAIT: Duration = Duration::from_secs(10);
 /// The pause after checking the files, as a multiple of the time that the check took. This limits
 /// checking to 2% of a core.
 const CHECK_PAUSE_FACTOR: u32 = 50;
+
+/// The pause after a full backup that did not fit, as a multiple of the time that it took. Each
+/// attempt reads the cluster's data from the start.
+const DISK_FULL_PAUSE_FACTOR: u32 = 4;
 
 /// Options for a continuous backup.
 #[derive(Clone, Copy, Debug)]
@@ -96,7 +100,11 @@ pub async fn follow(
             };
             match ended.await {
                 Err(error) if stop.peek().is_none() => {
-                    fails(prune_if_full(error, files, options, progress), &report).await?;
+                    if error.is_disk_full() {
+                        // `keep_base` does not prune during a full backup.
+                        prune_expired(files, options, progress, &report);
+                    }
+                    fails(error, &report).await?;
                 }
                 Ok(()) if stop.peek().is_none() => {}
                 ended => return ended,
@@ -133,7 +141,7 @@ struct Progress {
 }
 
 /// Takes a full backup whenever the chain of segments has no base backup or the latest base backup
-/// is too old.
+/// is too old. Prunes expired data in between.
 async fn keep_base(
     client: &Client,
     files: &Files,
@@ -142,6 +150,7 @@ async fn keep_base(
     report: &impl Fn(FollowEvent<'_>),
 ) -> Result<(), BackupError> {
     loop {
+        prune_expired(files, options, progress, report);
         let started = Instant::now();
         let had = progress.base.get();
         let checked = files.clone();
@@ -149,8 +158,11 @@ async fn keep_base(
         let found = found.map(|restore_point| restore_point.manifest.time);
         if let (Err(error), Some(_)) = (&found, had) {
             report(FollowEvent::Failed(error));
-            progress.since.set(None);
-            progress.is_broken.set(true);
+            // After a gap, the chain has already restarted.
+            if !matches!(error, BackupError::Gap { .. }) {
+                progress.since.set(None);
+                progress.is_broken.set(true);
+            }
         }
         let since = progress.since.get();
         let newest = found.ok().filter(|time| since.is_none_or(|since| *time >= since.get()));
@@ -160,7 +172,12 @@ async fn keep_base(
         match since.filter(|_| is_due) {
             Some(since) => match base(client, files, since, options, report).await {
                 Ok(manifest) => progress.base.set(Some(manifest.time)),
-                Err(error) => fails(prune_if_full(error, files, options, progress), report).await?,
+                Err(error) if error.is_disk_full() => {
+                    let pause = started.elapsed() * DISK_FULL_PAUSE_FACTOR;
+                    fails(error, report).await?;
+                    sleep(pause).await;
+                }
+                Err(error) => fails(error, report).await?,
             },
             None => sleep(RETRY.max(started.elapsed() * CHECK_PAUSE_FACTOR)).await,
         }
@@ -212,30 +229,29 @@ async fn fails(error: BackupError, report: &impl Fn(FollowEvent<'_>)) -> Result<
     {
         return Err(error);
     }
+    let error = if error.is_disk_full() {
+        BackupError::DiskFull { source: Box::new(error) }
+    } else {
+        error
+    };
     report(FollowEvent::Failed(&error));
     sleep(RETRY).await;
     Ok(())
 }
 
-/// Prunes expired data if `error` is due to a full disk, on which the full backup that normally
-/// triggers pruning cannot complete. Returns the error to report.
-fn prune_if_full(
-    error: BackupError,
+/// Removes what the recovery window no longer requires. A failure does not stop the backup.
+fn prune_expired(
     files: &Files,
     options: FollowOptions,
     progress: &Progress,
-) -> BackupError {
-    if !error.is_disk_full() {
-        return error;
-    }
-    let pruned = window_start(options, progress.time.get()).map(|first| prune(files, first));
-    BackupError::DiskFull { source: Box::new(pruned.and_then(Result::err).unwrap_or(error)) }
-}
-
-/// Returns the earliest time that must remain restorable when the cluster's time is `time`.
-fn window_start(options: FollowOptions, time: u64) -> Option<u64> {
+    report: &impl Fn(FollowEvent<'_>),
+) {
+    let Some(keep) = options.keep else { return };
     // Pruning cannot be undone, so both the cluster's clock and this machine's must allow it.
-    options.keep.map(|keep| time.min(now()).saturating_sub(millis(keep)))
+    let first = progress.time.get().min(now()).saturating_sub(millis(keep));
+    if let Err(error) = prune(files, first) {
+        report(FollowEvent::Failed(&error));
+    }
 }
 
 fn now() -> u64 {
@@ -398,7 +414,7 @@ async fn write(mut parts: PartFiles, sets: Vec<ChangeSet>) -> Result<PartFiles, 
     in_background(write).await
 }
 
-/// Takes a full backup as of `since` or later, and prunes expired data.
+/// Takes a full backup as of `since` or later.
 async fn base(
     client: &Client,
     files: &Files,
@@ -408,10 +424,6 @@ async fn base(
 ) -> Result<Manifest, BackupError> {
     let last = numbered(files, BASE, "")?.last().copied().unwrap_or(0);
     let named = |number: u64| files.inside(&format!("{BASE}{number}"));
-    let create = |files: Files| async move {
-        let progress = |size| report(FollowEvent::Copied(size));
-        create_with(client, &files, options.rate, Fallback::None, progress).await
-    };
     let unfinished = named(last);
     let is_unfinished =
         unfinished.directory().exists() && matches!(Manifest::find(&unfinished), Ok(None));
@@ -427,13 +439,18 @@ async fn base(
         let path = unfinished.directory();
         std::fs::remove_dir_all(path).context(IoSnafu { what: "remove", path })?;
     }
-    let manifest = create(named(if is_unfinished && can_resume { last } else { last + 1 })).await?;
-    report(FollowEvent::Base(&manifest));
-    let first = window_start(options, manifest.time);
-    // If pruning fails, the backup has still succeeded. The next backup retries the pruning.
-    if let Some(Err(error)) = first.map(|first| prune(files, first)) {
+    let target = named(if is_unfinished && can_resume { last } else { last + 1 });
+    let progress = |size| report(FollowEvent::Copied(size));
+    let created = create_with(client, &target, options.rate, Fallback::None, progress).await;
+    // A partial copy would keep the disk full and block the segments until their changes expire.
+    if created.as_ref().is_err_and(BackupError::is_disk_full)
+        && target.directory().exists()
+        && let Err(error) = Manifest::remove(&target)
+    {
         report(FollowEvent::Failed(&error));
     }
+    let manifest = created?;
+    report(FollowEvent::Base(&manifest));
     Ok(manifest)
 }
 

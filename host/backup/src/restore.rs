@@ -54,11 +54,17 @@ impl Restorable {
     /// Locates the restore point for `to`, or the latest if `None`. An incorrect decryption key is
     /// detected here, before anything is created.
     pub fn find(files: &Files, to: Option<Timestamp>) -> Result<Restorable, BackupError> {
-        let restore_point = find(files, to)?;
+        let (restore_point, warning) = match find(files, to) {
+            Err(gap @ BackupError::Gap { latest, .. }) => {
+                (find(files, Some(latest))?, Some(gap.to_string()))
+            }
+            found => (found?, None),
+        };
         let (directory, listed) = &restore_point.functions;
         let mut functions = functions::decrypt(directory, listed)?;
         functions.rewind(restore_point.time);
         functions.drop_unsaved_components();
+        functions.differences.extend(warning);
         if let [last, earlier @ ..] = &restore_point.segments[..] {
             let before = match earlier.first() {
                 Some(segment) => functions::decrypt(&restore_point.changes, &segment.functions)?,
@@ -206,4 +212,38 @@ async fn finish(
         propose(node, shard, part).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chain::{CHANGES, Segment};
+    use crate::files::Keys;
+    use crate::manifest::Manifest;
+
+    #[test]
+    fn latest_restore_point_precedes_a_gap_that_no_full_backup_follows() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = Files::new(directory.path(), Keys::default());
+        let [first, second, changes] = ["base-1", "base-2", CHANGES].map(|name| {
+            std::fs::create_dir(directory.path().join(name)).unwrap();
+            files.inside(name)
+        });
+        let manifest = |time| Manifest::new(&files, 7, 0, Timestamp::new(time));
+        manifest(15).complete(&first).unwrap();
+        manifest(45).save_pending(&second).unwrap();
+        for (number, is_first, after) in [(1, true, 10), (2, false, 20), (3, true, 40)] {
+            let segment = Segment::first(manifest(0).cluster, number, after);
+            Segment { is_first, until: after + 10, ..segment }.save(&changes).unwrap();
+        }
+        let found = Restorable::find(&files, None).unwrap();
+        assert_eq!(found.time().get(), 30);
+        assert!(found.differences()[0].contains("has a gap after"));
+        assert!(Restorable::find(&files, Some(Timestamp::new(50))).is_err());
+
+        changes.remove("segment-2.json").unwrap();
+        assert!(Restorable::find(&files, None).is_err(), "a lost segment is not a gap");
+        manifest(45).complete(&second).unwrap();
+        assert_eq!(Restorable::find(&files, None).unwrap().time().get(), 50);
+    }
 }

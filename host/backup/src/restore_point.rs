@@ -152,11 +152,15 @@ pub fn find(files: &Files, to: Option<Timestamp>) -> Result<RestorePoint, Backup
         }
     };
     let no_restore_point = || match ranges(files) {
-        Ok(ranges) => BackupError::NoRestorePoint {
-            path: files.directory().into(),
-            time: Timestamp::new(time),
-            ranges,
-        },
+        Ok(ranges) => {
+            let path = files.directory().into();
+            match ranges.last() {
+                Some(&(_, latest)) if to.is_none() && restarts_after(&changes, latest) => {
+                    BackupError::Gap { path, latest }
+                }
+                _ => BackupError::NoRestorePoint { path, time: Timestamp::new(time), ranges },
+            }
+        }
         Err(error) => error,
     };
     bases.retain(|(_, manifest)| manifest.time <= time);
@@ -179,6 +183,16 @@ pub fn find(files: &Files, to: Option<Timestamp>) -> Result<RestorePoint, Backup
         None => (base.clone(), manifest.functions.clone()),
     };
     Ok(RestorePoint { time: Timestamp::new(time), base, manifest, segments, changes, functions })
+}
+
+/// Returns true if the changes that follow `time` were never saved, as opposed to saved and lost.
+fn restarts_after(changes: &Files, time: Timestamp) -> bool {
+    let next = readable(changes).into_iter().flatten().find(|it| it.until > time.get());
+    next.is_some_and(|next| {
+        next.is_first
+            && next.after > time.get()
+            && (next.number <= 1 || Segment::read(changes, next.number - 1).is_ok())
+    })
 }
 
 /// Returns the segments covering all changes after `from` up to `to`, newest first, or `None` if

@@ -180,3 +180,27 @@ async fn one_fast_clock_does_not_prune_a_continuous_backup() {
     futures::future::join(follower, steps).await.0.unwrap();
     store.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn continuous_backup_is_pruned_between_full_backups() {
+    let [data, backup] = [(); 2].map(|()| tempdir().unwrap());
+    directories::unpack(&newest(), Kind::Stopped, data.path());
+    let store = Store::open(data.path(), BASE + MINUTE, NO_SNAPSHOTS).await;
+    store.clock.set_frozen(false);
+    let files = Files::new(backup.path(), Keys::default());
+    let day = Duration::from_millis(DAY);
+    let every = Duration::from_millis(100);
+    let options = FollowOptions { every, base_interval: 5 * day, keep: Some(day), rate: None };
+    let has = |base: &str| backup.path().join(base).join("manifest.json").exists();
+    let steps = async {
+        until("the first full backup", async || has("base-1")).await;
+        store.set_clock(BASE + 6 * DAY);
+        until("the second full backup", async || has("base-2")).await;
+        assert!(has("base-1"), "it covers the last day");
+        store.set_clock(BASE + 8 * DAY);
+        until("the first one is pruned", async || !has("base-1")).await;
+    };
+    follow(&store.client, &files, options, steps, |_| {}).await.unwrap();
+    assert!(has("base-2"));
+    store.close().await;
+}

@@ -445,6 +445,7 @@ async fn add(
     let print = || emit(as_json, &ticket, &json!({ "ticket": ticket }));
     let Some(file) = file else { return print() };
     if let Err(error) = replace_file(file, format!("{ticket}\n").as_bytes()) {
+        let error = aspen_core::error_text::text_of(&error);
         // Print the ticket, because it holds the only copy of the secret key.
         eprintln!("aspen: warning: {error}; printing the ticket instead");
         return print();

@@ -357,5 +357,10 @@ pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
         std::fs::rename(&temporary, path)?;
         File::open(directory_of(path))?.sync_all()
     };
-    write().context(IoSnafu { what: "write", path })
+    let written = write();
+    if written.is_err() {
+        // The write's error is the one to report.
+        let _ = std::fs::remove_file(&temporary);
+    }
+    written.context(IoSnafu { what: "write", path })
 }

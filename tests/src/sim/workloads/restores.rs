@@ -144,9 +144,11 @@ async fn follow(client: &Client, files: &Files, for_ms: u64) -> Result<(), Strin
     match backup::check(files, drop) {
         Ok(_) => Ok(()),
         // A new backup chain was started, and was killed before its full backup completed.
-        Err(BackupError::Incomplete { .. } | BackupError::NoRestorePoint { .. }) => {
-            Err(last_error.take())
-        }
+        Err(
+            BackupError::Incomplete { .. }
+            | BackupError::Gap { .. }
+            | BackupError::NoRestorePoint { .. },
+        ) => Err(last_error.take()),
         Err(_) if !files.directory().exists() => Err(last_error.take()),
         Err(error) => panic!("backup: after a kill {error}"),
     }

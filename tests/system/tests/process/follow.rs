@@ -1,5 +1,6 @@
 //! `aspen backup follow`: point-in-time recovery is exact despite crashes, and gaps are detected.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -7,6 +8,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::{JoinHandle, spawn};
 
 use aspen_client::{Client, KeyRange, Timestamp, TransactionBuilder};
+use aspen_testbed::{Process, SmallDisk, wait_for};
 use aspen_tests::guests::{component, padded};
 use serde_json::Value as Json;
 
@@ -401,4 +403,74 @@ fn process_continuous_backup_reports_its_progress_to_monitoring() {
     let text = std::fs::read_to_string(file).unwrap();
     let seconds = text.trim_end().rsplit_once("\naspen_backup_saved_timestamp_seconds ").unwrap().1;
     assert!((0..600).contains(&(seconds.parse::<u64>().unwrap() - time.get() / 1000)), "{text}");
+}
+
+/// Writes values that take at least 200 KB in a backup.
+fn write_random(node: &Node) {
+    for key in ["a", "b", "c", "d"] {
+        let state = RandomState::new();
+        let bytes = Vec::from_iter((0..6_250).flat_map(|n| state.hash_one(n).to_le_bytes()));
+        node.ok(&["put", key, &data_encoding::HEXLOWER.encode(&bytes)]);
+    }
+}
+
+/// Resumes a continuous backup, and waits until it reports a full disk.
+fn follow_until_full(node: &Node, backup: &Path, options: &[&str]) -> Process {
+    let mut command = aspen(&node.dir);
+    command.args(["backup", "follow", path(backup), "--every", "100ms"]).args(options);
+    let process = Process::spawn(&mut command, None).unwrap();
+    for cause in ["the backup's disk is full: cannot ", "No space left on device"] {
+        wait_for(cause, || Ok(process.log().contains(cause))).unwrap();
+    }
+    process
+}
+
+/// Waits until a new write is saved. Then kills the backup process and restores the latest state.
+fn catches_up(node: &Node, backup: &Path, follower: Process) {
+    node.ok(&["put", "last", "words"]);
+    let (time, then) = moment(node);
+    let at = text(time);
+    let is_saved = || Ok(node.run(&["backup", "check", path(backup), "--at", &at]).0 == 0);
+    wait_for("the backup to catch up", is_saved).unwrap();
+    drop(follower);
+    let data = PathBuf::from(node.file("restored"));
+    let _server = restored(backup, &data, &[]);
+    assert!(records(&data) == then, "the restored records differ");
+}
+
+#[test]
+fn process_continuous_backup_on_a_full_disk_prunes_names_the_cause_and_resumes() {
+    let node = Node::start(1);
+    let directory = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(directory.path(), 4).unwrap();
+    let backup = disk.path().join("all");
+    let follower = Follower::start(&node, &backup, &["--full-every", "1s"]);
+    follower.whole();
+    follower.whole();
+    follower.terminate();
+    // These changes need more space than pruning reclaims.
+    write_random(&node);
+    disk.fill();
+    let follower = follow_until_full(&node, &backup, &["--keep", "1s"]);
+    wait_for("pruning", || Ok(!backup.join("base-1").exists())).unwrap();
+    disk.remove_filler();
+    catches_up(&node, &backup, follower);
+}
+
+#[test]
+fn process_continuous_backup_saves_changes_while_no_full_backup_fits() {
+    let node = Node::start(1);
+    let directory = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(directory.path(), 4).unwrap();
+    let [backup, spare] = ["all", "spare"].map(|name| disk.path().join(name));
+    write_random(&node);
+    let follower = Follower::start(&node, &backup, &[]);
+    follower.whole();
+    follower.terminate();
+    std::fs::write(&spare, vec![1; 100_000]).unwrap();
+    disk.fill();
+    std::fs::remove_file(&spare).unwrap();
+    let follower = follow_until_full(&node, &backup, &["--full-every", "1s"]);
+    wait_for("the partial copy's removal", || Ok(!backup.join("base-2").exists())).unwrap();
+    catches_up(&node, &backup, follower);
 }
