@@ -142,3 +142,32 @@ tests:
             exp_annotations:
               summary: Timers are more than five minutes overdue.
               remedy: Check whether they are paused, or their authors have exceeded a budget.
+  - interval: 1m
+    input_series:
+      # Within a day, node 1 reaches its reserve but not zero. Node 2 stays above its reserve.
+      - {series: 'aspen_disk_free_bytes{node="1"}', values: '2000-1x70'}
+      - {series: 'aspen_disk_free_bytes{node="2"}', values: '3000-1x70'}
+      - {series: 'aspen_disk_reserve_bytes{node="1"}', values: '1000x70'}
+      - {series: 'aspen_disk_reserve_bytes{node="2"}', values: '1000x70'}
+    alert_rule_test:
+      - {eval_time: 59m, alertname: AspenDiskFilling}
+      - eval_time: 65m
+        alertname: AspenDiskFilling
+        exp_alerts:
+          - exp_labels: {severity: ticket, node: "1"}
+            exp_annotations:
+              summary: Node 1 will run out of disk space within a day.
+              remedy: Add disk space or nodes, or delete data.
+  - interval: 1m
+    input_series:
+      - {series: 'aspen_disk_alarm{node="1"}', values: '0 1 0'}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: AspenDiskFull}
+      - eval_time: 1m
+        alertname: AspenDiskFull
+        exp_alerts:
+          - exp_labels: {severity: page, node: "1"}
+            exp_annotations:
+              summary: The shards on node 1 refuse writes that add data.
+              remedy: Add disk space, or reduce `aspen cluster retention` and then delete data.
+      - {eval_time: 2m, alertname: AspenDiskFull}

@@ -8,6 +8,7 @@
 //! - the `Transport` ([`SimTransport`]);
 //! - the log's `LogDirectory` ([`SimDisk`]), and how long commits of the log take;
 //! - `store/files/sim_files`: copies of the state's files as they were synced, for power failures;
+//! - `store/space`: the free disk space that a node measures;
 //! - `aspen_node::Clock`, which can be wrong; compilation on the calling thread;
 //! - `core/bug`: injectable bugs.
 //!
@@ -53,6 +54,7 @@ mod scenario;
 mod seed;
 mod shapes;
 mod site;
+mod storage;
 mod trace;
 mod transport;
 mod upgrade;

@@ -399,6 +399,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::IgnoreZones | Bug::SystemIgnoresZones => "--scenario zones",
         Bug::KeepDeadReplica => "--scenario replicas",
         Bug::IgnoreRollback => "--scenario rollback",
+        Bug::IgnorePeerSpace => "--scenario space",
         _ => network_conditions(bug),
     }
 }
@@ -474,6 +475,16 @@ fn simulation_operator_recovers_from_every_failure() {
 #[test]
 fn simulation_diverged_replica_is_detected_and_rejoins() {
     Simulator::build().must_pass(&["--scenario", "diverge"], SCENARIO_SEEDS);
+}
+
+#[test]
+fn simulation_space_alarm_of_a_follower_outlasts_the_leader() {
+    Simulator::build().must_pass(&["--scenario space"], SCENARIO_SEEDS);
+}
+
+#[test]
+fn simulation_corrupt_replica_repairs_itself_without_a_restart() {
+    Simulator::build().must_pass(&["--scenario repair"], SCENARIO_SEEDS);
 }
 
 #[test]

@@ -224,10 +224,12 @@ pub enum Bug {
     NeverReserve,
     /// A blocked single-shard write loses its place in the queue on every retry.
     OvertakeWaiters,
+    /// A leader raises the space alarm only for its own disk.
+    IgnorePeerSpace,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 101] = [
+    pub const ALL: [Bug; 102] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -329,6 +331,7 @@ impl Bug {
         Bug::UncheckedMembers,
         Bug::NeverReserve,
         Bug::OvertakeWaiters,
+        Bug::IgnorePeerSpace,
     ];
 
     /// Returns the name that the simulation's options use.

@@ -690,5 +690,6 @@ pub const TIMING_CONFIRMATIONS: usize = 3;
 /// have measured it by then.
 pub const LATE_HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// How long pings to a peer must fail before a warning is logged. A restart is usually faster.
-pub const OUTAGE_LOG_DELAY: Duration = Duration::from_secs(3);
+/// How long pings to a peer must fail before a warning is logged and its space alarm is ignored. A
+/// restart is usually faster.
+pub const OUTAGE_DELAY: Duration = Duration::from_secs(3);

@@ -20,15 +20,30 @@ pub struct DiskSpace {
     pub free: u64,
 }
 
+#[cfg(madsim)]
+static SIMULATED: aspen_core::sync::Mutex<Vec<(std::path::PathBuf, DiskSpace)>> =
+    aspen_core::sync::Mutex::new(Vec::new());
+
 impl DiskSpace {
     /// Measures the file system that holds `path`. Returns `None` if it reports no size.
+    #[cfg(not(madsim))]
     pub fn of(path: &Path) -> Option<Self> {
-        if cfg!(madsim) {
-            return None;
-        }
         let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         Some(Self { total: bytes(disk.f_blocks), free: bytes(disk.f_bavail) })
+    }
+
+    /// Returns the capacity that was last simulated for a directory that holds `path`, if any.
+    #[cfg(madsim)]
+    pub fn of(path: &Path) -> Option<Self> {
+        let disks = SIMULATED.lock();
+        disks.iter().rfind(|(directory, _)| path.starts_with(directory)).map(|(_, disk)| *disk)
+    }
+
+    /// Makes this the capacity that is measured for everything under `directory`.
+    #[cfg(madsim)]
+    pub fn simulate(self, directory: &Path) {
+        SIMULATED.lock().push((directory.to_path_buf(), self));
     }
 
     /// Returns true if writing `bytes` leaves space for the log and small flushes.

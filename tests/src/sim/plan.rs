@@ -209,6 +209,7 @@ impl Plan {
             }
             Scenario::Distance | Scenario::Hidden => self.set_tour(),
             Scenario::Backlog => self.set_backlog(),
+            Scenario::Space | Scenario::Repair => self.set_storage(),
             Scenario::Reroute => {
                 (self.shards, self.pause) = (self.shards.min(2), Duration::from_millis(500));
                 self.set_wide_area();
@@ -240,6 +241,18 @@ impl Plan {
         } else {
             wide.round_trip = Duration::from_millis(if seed % 4 == 0 { 160 } else { 300 });
             wide.far_node = (seed % 3 == 0).then_some(1 + (seed / 3 % 3) as u8);
+        }
+    }
+
+    fn set_storage(&mut self) {
+        self.nodes = 3;
+        self.shards = 1;
+        // Lost pings would delay the alarm beyond the time that the scenario allows.
+        self.loss = 0.0;
+        self.timing.scrub = Duration::from_secs(1);
+        if self.scenario == Some(Scenario::Space) {
+            // The workloads do not expect refusals.
+            self.workloads.clear();
         }
     }
 

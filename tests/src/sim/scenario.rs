@@ -39,11 +39,15 @@ pub enum Scenario {
     Replicas,
     /// A second outage begins just as the cluster recovers from a long one.
     Relapse,
+    /// A follower runs low on disk space, and the leader crashes under the alarm.
+    Space,
+    /// The state file of each running node is corrupted in turn.
+    Repair,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 18] = [
+    pub const ALL: [Scenario; 20] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -62,5 +66,7 @@ impl Scenario {
         Scenario::Zones,
         Scenario::Replicas,
         Scenario::Relapse,
+        Scenario::Space,
+        Scenario::Repair,
     ];
 }

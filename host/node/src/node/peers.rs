@@ -81,7 +81,7 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
         }
         PeerMessage::Protocol => reply(features.protocol.load(Ordering::Relaxed)),
         PeerMessage::Ping => {
-            reply((node.timing().needed(), node.space.alarmed().contains(&node.id())))
+            reply((node.timing().needed(), node.space.reported(node.id()) == Some(true)))
         }
         PeerMessage::Dial { address } => reply(placement::can_dial(node, &address).await),
         PeerMessage::Clock => reply(node.clock().machine_ms()),

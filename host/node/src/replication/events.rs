@@ -14,7 +14,7 @@ use openraft::type_config::alias::WatchReceiverOf;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use crate::limits::OUTAGE_LOG_DELAY;
+use crate::limits::OUTAGE_DELAY;
 
 /// Logs leader and membership changes until the replica stops, and then any error that stopped it.
 pub fn log_events(shard: ShardId, raft: &Raft) {
@@ -69,6 +69,11 @@ pub struct Outages {
 }
 
 impl Outages {
+    /// Returns true if the peer has not responded for [`OUTAGE_DELAY`].
+    pub fn is_down(&self, peer: NodeId) -> bool {
+        self.logged.contains(&peer)
+    }
+
     /// Records the result of a ping.
     pub fn observe(&mut self, peer: NodeId, has_responded: bool) {
         if has_responded {
@@ -76,7 +81,7 @@ impl Outages {
             if self.logged.remove(&peer) {
                 info!("node {peer} is responding again");
             }
-        } else if self.since.entry(peer).or_insert_with(Instant::now).elapsed() >= OUTAGE_LOG_DELAY
+        } else if self.since.entry(peer).or_insert_with(Instant::now).elapsed() >= OUTAGE_DELAY
             && self.logged.insert(peer)
         {
             warn!("node {peer} is not responding; `aspen status` shows the affected shards");

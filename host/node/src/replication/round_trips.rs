@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{NodeId, ShardId};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, timeout};
@@ -49,14 +50,10 @@ pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
             running.push(async move {
                 let ping = || async {
                     let (needed, is_alarmed) = peer.ping().await?;
-                    space.report(id, is_alarmed);
+                    space.report(id, is_alarmed && !is_injected(Bug::IgnorePeerSpace));
                     Some(needed)
                 };
-                let measured = measure(previous, ping).await;
-                if measured.is_none() {
-                    space.report(id, false);
-                }
-                (id, measured)
+                (id, measure(previous, ping).await)
             });
         }
         let mut next_round = Box::pin(timeout(heartbeat * PING_HEARTBEATS, changes.changed()));
@@ -70,6 +67,9 @@ pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
             // The members do not respond to a node that has been removed.
             if is_member {
                 outages.observe(id, measured.is_some());
+            }
+            if outages.is_down(id) {
+                space.report(id, false);
             }
             net.timing.update(|known| {
                 known.peers.remove(&id);

@@ -7,7 +7,7 @@
 //! Guarantees that the alarm is raised below the reserve, and clears only well above it. Out of
 //! scope: acting on the alarm (`space_alarm.rs`, `compaction.rs`).
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use aspen_core::ids::NodeId;
 use aspen_core::sync::Mutex;
@@ -20,8 +20,8 @@ use crate::limits::{SPACE_MARGIN_BYTES, SPACE_MARGIN_DIVISOR, SPACE_SLACK_DIVISO
 #[derive(Default)]
 pub struct NodeSpace {
     status: Mutex<SpaceStatus>,
-    /// The running nodes whose alarm is raised, including this one.
-    alarmed: Mutex<BTreeSet<NodeId>>,
+    /// The latest report of each node, including this one.
+    alarms: Mutex<BTreeMap<NodeId, bool>>,
 }
 
 impl NodeSpace {
@@ -50,19 +50,20 @@ impl NodeSpace {
         !is_alarmed || DiskSpace { total, free }.fits_briefly(2 * memtable_bytes)
     }
 
-    /// Returns the running nodes whose alarm is raised.
-    pub fn alarmed(&self) -> BTreeSet<NodeId> {
-        self.alarmed.lock().clone()
+    /// Returns whether `node` is running with its alarm raised, or `None` before its first report.
+    pub fn reported(&self, node: NodeId) -> Option<bool> {
+        self.alarms.lock().get(&node).copied()
     }
 
     /// Records whether `node` is running with its alarm raised.
     pub fn report(&self, node: NodeId, is_alarmed: bool) {
-        let mut alarmed = self.alarmed.lock();
-        if is_alarmed {
-            alarmed.insert(node);
-        } else {
-            alarmed.remove(&node);
-        }
+        self.alarms.lock().insert(node, is_alarmed);
+    }
+
+    /// Returns the next state of a shard's alarm. A new leader keeps an alarm until it knows the
+    /// state of every voter.
+    pub fn shard_alarm(&self, is_raised: bool, voters: impl IntoIterator<Item = NodeId>) -> bool {
+        voters.into_iter().any(|voter| self.reported(voter).unwrap_or(is_raised))
     }
 }
 
@@ -84,6 +85,19 @@ mod tests {
     #[test]
     fn alarm_clears_only_well_above_the_reserve() {
         assert_eq!(alarms(200, 10, [60, 59, 72, 73, 60]), [false, true, true, false, false]);
+    }
+
+    #[test]
+    fn voter_that_has_not_reported_neither_raises_nor_clears_an_alarm() {
+        let space = NodeSpace::default();
+        let voters = [1, 2].map(NodeId::new);
+        let next = || [false, true].map(|is_raised| space.shard_alarm(is_raised, voters));
+        space.report(voters[0], false);
+        assert_eq!(next(), [false, true]);
+        for is_alarmed in [true, false] {
+            space.report(voters[1], is_alarmed);
+            assert_eq!(next(), [is_alarmed; 2]);
+        }
     }
 
     #[test]

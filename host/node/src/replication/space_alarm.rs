@@ -13,11 +13,12 @@
 use std::sync::Weak;
 
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{Caller, ShardId};
+use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Operation, Transact, WriteOp};
 use aspen_protocol::SpaceStatus;
 use aspen_store::DiskSpace;
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep_until};
 
 use crate::limits::{ALARM_WRITE_BYTES_MAX, SPACE_CHECK_INTERVAL};
@@ -37,10 +38,13 @@ pub async fn monitor_space(node: Weak<LocalNode>) {
         }
         let Some(node) = node.upgrade() else { return };
         measure(&node);
-        let alarmed = node.space.alarmed();
+        let is_running = node.disk_failure().is_none();
+        node.space.report(node.id(), node.space.status().is_alarmed && is_running);
         for replica in node.replicas().filter(|replica| replica.id != ShardId::SYSTEM) {
             let shard = replica.id;
-            let wanted = alarmed.iter().any(|id| replica.members().get(id).is_some_and(|it| it.1));
+            let members = replica.raft.metrics().borrow_watched().membership_config.clone();
+            let voters = members.membership().voter_ids().map(NodeId::new);
+            let wanted = node.space.shard_alarm(is_raised(&replica), voters);
             let is_due = wanted != is_raised(&replica) && !jobs.is_busy(shard);
             if is_due && node.serves(shard) && replica.has_quorum() {
                 let entry = replica.encoded_entry(Caller::LOCAL, None, Command::SpaceAlarm(wanted));
@@ -95,7 +99,6 @@ fn measure(node: &LocalNode) {
     let SpaceStatus { free, reserve, is_alarmed, .. } =
         node.space.update(disk, largest + 2 * unflushed);
     node.opener().log.throttle().space().set_alarm(is_alarmed);
-    node.space.report(node.id(), is_alarmed && node.disk_failure().is_none());
     if is_alarmed && !was_alarmed {
         tracing::warn!(free, reserve, "the disk is nearly full: writes that add data are refused");
     } else if was_alarmed && !is_alarmed {
