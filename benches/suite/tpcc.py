@@ -28,12 +28,16 @@ class Aspen(stores.Aspen):
         """Starts and loads the store. Returns its version, its rows and their size on one node."""
         version, _ = self.start(self.options.shards)
         rows = self.import_tables(files)
-        # A graceful shutdown flushes the memtables.
+        self.wait("the memtables to be flushed", lambda: self.memtable_bytes() < 2**20, 600)
         self.stop(1, signal.SIGTERM)
         size = sum(it.stat().st_size for it in self.directory.glob("1/**/state*.db*"))
         self.start_node(1)
         self.wait("the restart", self.is_settled)
         return version, rows, size
+
+    def memtable_bytes(self):
+        metrics = run(self.options.aspen, "--connect", self.address(), "cluster", "metrics")
+        return sum(float(it.split()[-1]) for it in metrics.splitlines() if '"memtables"' in it)
 
     def import_tables(self, files):
         run(self.options.aspen, "build", EXAMPLE, "-o", files / "tpcc.wasm")
