@@ -95,7 +95,9 @@ pub use limits::{APPLY_STACK_BYTES, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, UNDO
 pub use log::{EntryError, Log, LogDirectory, ShardLog, decode_entry, encode_entry};
 pub use memory::MemoryBudget;
 pub use read::{ChangesRead, Gate, HistoryRefusal, PinnedView, Scrub, StateReader};
-pub use recovery::{Divergence, ReplicaFiles, examine, recorded_divergence};
+pub use recovery::{
+    Divergence, ReplicaFiles, discard_corrupt_changes, examine, recorded_divergence,
+};
 pub use replay::Replay;
 pub use replica::{ApplyObserver, CallRun};
 #[cfg(madsim)]

@@ -11,4 +11,4 @@ mod recover;
 pub use divergence::{Divergence, DivergenceMarker, mark, recorded_divergence};
 pub use examine::{ReplicaFiles, examine};
 pub use install::{create, install};
-pub use recover::{mark_suspect, recover};
+pub use recover::{discard_corrupt_changes, mark_suspect, recover};

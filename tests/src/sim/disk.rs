@@ -120,7 +120,9 @@ impl SimDisk {
     /// Opens the log for a starting node.
     pub fn open_log(&self, identity: Identity) -> Result<Log, StoreError> {
         let directory = Attachment { disk: self.clone(), failures: self.image().failures };
-        Log::open_in(Arc::new(directory), identity, self.segment_bytes)
+        let log = Log::open_in(Arc::new(directory), identity, self.segment_bytes)?;
+        // A machine with a corrupt log is replaced only if it fails to start.
+        log.verify().map(|()| log)
     }
 
     /// Cuts power to `machine` after `operations` more operations or after `patience`, whichever

@@ -10,8 +10,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use aspen_client::{Client, Error, KeyRange, ScanOptions, WatchFrom, WatchOptions};
-use aspen_core::ids::ShardId;
+use aspen_backup::{self as backup, BackupError, Files, FollowOptions, Keys, Restorable};
+use aspen_client::{Client, Error, ErrorKind, KeyRange, ScanOptions, WatchFrom, WatchOptions, ttl};
+use aspen_core::ids::{ComponentHash, Revision, ShardId};
 use aspen_node::Timing;
 use aspen_protocol::ReplicaStatus;
 use aspen_tests::cluster::{Cluster, pause};
@@ -51,6 +52,22 @@ const FILES: [(Kind, &str, &str); 7] = [
     (Kind::Log, "log", "*.redb"),
     (Kind::Journal, "log", "journal*"),
 ];
+
+const BACKUP_FILES: [(&str, &str); 8] = [
+    ("base-1", "manifest*.json"),
+    ("base-1", "shard-*.records.gz"),
+    ("base-1", "shard-*.leases.gz"),
+    ("base-1", "component-*.wasm"),
+    ("changes", "segment-*.json"),
+    ("changes", "segment-*.changes.gz"),
+    ("changes", "segment-*.leases.gz"),
+    ("changes", "component-*.wasm"),
+];
+
+const COMPONENT: &str = r#"(component
+    (core module $m (func (export "run")))
+    (core instance $i (instantiate $m))
+    (func (export "run") (canon lift (core func $i "run"))))"#;
 
 type Counts = BTreeMap<&'static str, usize>;
 
@@ -92,7 +109,7 @@ impl Model {
             expect(Vec::from_iter(found) == rows, "scan");
             rows.reverse();
         }
-        let options = WatchOptions::default().from(WatchFrom::Start);
+        let options = WatchOptions::default().from(WatchFrom::Revision(Revision::new(0)));
         let mut watch = client.watch(KeyRange::prefix("k"), options).await?;
         for (key, value) in &self.0 {
             let changes = watch.recv().await?.changes;
@@ -103,6 +120,32 @@ impl Model {
             expect(found.eq([(&key[..], value.as_deref())]), "change");
         }
         client.put("other", "").await.map(drop)
+    }
+
+    /// Restores a backup on a new node. Panics if that succeeds with the wrong data.
+    async fn compare_restored(
+        &self,
+        saved: &Files,
+        component: Option<&[u8]>,
+        case: &str,
+    ) -> Result<(), BackupError> {
+        let restorable = Restorable::find(saved, None)?;
+        let directory = tempfile::tempdir().unwrap();
+        let store = aspen_node::open_sharded(directory.path(), 1).await.unwrap();
+        let restored = restorable.restore(store.node(), false, drop).await;
+        if restored.is_ok() {
+            let client = store.client();
+            let latest = BTreeMap::from_iter(self.0.iter().map(|it| (&it.0[..], it.1.as_deref())));
+            let rows = latest.into_iter().filter_map(|(key, value)| Some((key, value?)));
+            let items = client.scan_all(KeyRange::prefix("k"), ScanOptions::default());
+            let items = items.await.unwrap();
+            let found = items.iter().map(|it| (it.key.as_bytes(), it.record.value.as_bytes()));
+            assert!(found.eq(rows), "{case}: wrong records");
+            let alias = client.functions().list().await.unwrap().pop();
+            assert_eq!(alias.map(|it| it.component), component.map(ComponentHash::of), "{case}");
+        }
+        store.close().await;
+        restored.map(drop)
     }
 }
 
@@ -239,10 +282,13 @@ async fn run_case(nodes: usize, seed: usize) -> (Kind, Counts) {
     (kind, counts)
 }
 
+fn rounds() -> usize {
+    std::env::var("CORRUPTION_ROUNDS").map_or(1, |it| it.parse().unwrap())
+}
+
 async fn run_cases(nodes: usize) {
-    let rounds: usize = std::env::var("CORRUPTION_ROUNDS").map_or(1, |it| it.parse().unwrap());
     // The offset gives the two cluster sizes different faults.
-    let seeds = stream::iter(nodes..nodes + rounds * 2 * FILES.len());
+    let seeds = stream::iter(nodes..nodes + rounds() * 2 * FILES.len());
     let cases = seeds.map(|seed| Box::pin(run_case(nodes, seed)));
     let mut totals = BTreeMap::<Kind, Counts>::new();
     for (kind, counts) in cases.buffer_unordered(CONCURRENT_CASES).collect::<Vec<_>>().await {
@@ -277,6 +323,22 @@ async fn corruption_of_a_stored_key_does_not_make_it_absent() {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn corruption_of_the_only_change_log_loses_history_but_no_keys() {
+    let (mut cluster, client, mut model) = filled(1).await;
+    cluster.stop_node(0).await;
+    flip(&replica(&cluster, 0).join("changes-1.log"), "unread");
+    cluster.start_node(0).await;
+    for case in ["before the repair", "after the repair"] {
+        let error = model.compare(&client, case, &mut 0).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Compacted, "{case}: {error}");
+        model.write(&client, 1).await;
+    }
+    assert!(client.admin().verify_shard(SHARD, |_| {}).await.unwrap().is_equal());
+    client.close().await;
+    cluster.stop().await;
+}
+
 /// The second repair needs the snapshot from the first.
 #[tokio::test(flavor = "multi_thread")]
 async fn corruption_that_no_request_reads_is_repaired_by_the_scrub() {
@@ -294,4 +356,93 @@ async fn corruption_that_no_request_reads_is_repaired_by_the_scrub() {
     assert_eq!(found.value.as_bytes(), "unread".repeat(2_000).as_bytes());
     client.close().await;
     cluster.stop().await;
+}
+
+/// Takes a continuous backup that has data in every kind of file.
+async fn followed(saved: &Files, component: &[u8]) -> Model {
+    let directory = tempfile::tempdir().unwrap();
+    let store = aspen_node::open_sharded(directory.path(), 1).await.unwrap();
+    let client = store.client();
+    let mut model = Model::default();
+    client.functions().upload("saved", component.to_vec()).await.unwrap();
+    client.put_expiring("leased", "", ttl(Duration::from_secs(3_600))).await.unwrap();
+    model.write(&client, KEYS).await;
+    let writes = async {
+        until("a full backup", async || backup::latest(saved).is_ok()).await;
+        model.write(&client, 20).await;
+    };
+    // One segment is saved at the start, and one after the writes.
+    let options =
+        FollowOptions { every: PATIENCE, base_interval: Duration::MAX, keep: None, rate: None };
+    backup::follow(&client, saved, options, writes, |_| {}).await.unwrap();
+    store.close().await;
+    model
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn corruption_of_a_backup_never_causes_a_wrong_restore() {
+    let directory = tempfile::tempdir().unwrap();
+    let saved = Files::new(directory.path(), Keys::default());
+    let component = wat::parse_str(COMPONENT).unwrap();
+    let model = Box::pin(followed(&saved, &component)).await;
+    let component = Some(&component[..]);
+    model.compare_restored(&saved, component, "intact").await.unwrap();
+    for (number, (name, pattern)) in BACKUP_FILES.into_iter().enumerate() {
+        let dir = directory.path().join(name);
+        let intact = files(&dir, pattern).into_iter().map(|path| (fs::read(&path).unwrap(), path));
+        let intact = Vec::from_iter(intact);
+        let mut counts = Counts::new();
+        for seed in number..number + rounds() {
+            let case = format!("seed {seed}, {name}/{pattern}");
+            *counts.entry(corrupt(&dir, pattern, seed)).or_default() += 1;
+            let outcome = match model.compare_restored(&saved, component, &case).await {
+                Ok(()) => "correct restores",
+                Err(error) => {
+                    let names_path = error.to_string().contains(directory.path().to_str().unwrap());
+                    assert!(names_path, "{case}: {error}");
+                    assert!(backup::check(&saved, drop).is_err(), "{case}: the check passed");
+                    "refused restores"
+                }
+            };
+            *counts.entry(outcome).or_default() += 1;
+            intact.iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+        }
+        println!("backup, {name}/{pattern}: {counts:?}");
+    }
+}
+
+/// Backs up a node whose state file is corrupt. Returns the names of the fault and the outcome.
+async fn back_up_corrupt_replica(seed: usize) -> [&'static str; 2] {
+    let mut cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    let mut model = Model::default();
+    model.write(&client, KEYS).await;
+    cluster.stop_node(0).await;
+    // Unlike a random page, a key is certain to be read.
+    let fault = if seed == 0 {
+        flip(&state_file(&replica(&cluster, 0)), "k07");
+        "flipped bits"
+    } else {
+        corrupt(&replica(&cluster, 0), "state-*.db", seed)
+    };
+    cluster.start_node(0).await;
+    let directory = tempfile::tempdir().unwrap();
+    let saved = Files::new(directory.path(), Keys::default());
+    let created = backup::create(&client, &saved, None, drop).await;
+    client.close().await;
+    cluster.stop().await;
+    let case = format!("seed {seed}");
+    let restored = model.compare_restored(&saved, None, &case).await;
+    assert_eq!(created.is_ok(), restored.is_ok(), "{case}: {created:?}, {restored:?}");
+    [fault, if created.is_ok() { "correct backups" } else { "refused backups" }]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn corruption_of_a_replica_never_reaches_a_backup() {
+    let cases = stream::iter(0..3 * rounds()).map(|seed| Box::pin(back_up_corrupt_replica(seed)));
+    let mut counts = Counts::new();
+    for name in cases.buffer_unordered(CONCURRENT_CASES).collect::<Vec<_>>().await.concat() {
+        *counts.entry(name).or_default() += 1;
+    }
+    println!("backups of a corrupt replica: {counts:?}");
 }

@@ -46,8 +46,9 @@ const AHEAD_MAX_MS: u64 = 60_000;
 /// shared-memory file, two handles for write-back, the snapshot and a change log segment.
 const FILES_PER_REPLICA: u64 = 13;
 
-/// Number of open files per node, excluding replicas: the log, sockets, threads and uploads.
-const FILES_PER_NODE: u64 = 100;
+/// Number of open files per node, excluding replicas: 100 for the log, sockets, threads and
+/// uploads, and two for each of the reader pool's 128 connections.
+const FILES_PER_NODE: u64 = 356;
 
 /// Reads the entire directory and prints its contents and any problems.
 pub async fn run(data: &Path, as_json: bool) -> Result<(), Failure> {

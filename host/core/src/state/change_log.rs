@@ -141,6 +141,17 @@ impl ChangeLog {
         self.is_changed = true;
     }
 
+    /// Discards the change sets up to `revision`, none of which is later than `time`. No log entry
+    /// orders this, so only a shard's sole replica may call it.
+    pub fn discard_through(&mut self, revision: Revision, time: Timestamp) {
+        while let Some(part) = self.parts.pop_front_if(|part| part.last <= revision) {
+            self.bytes -= part.bytes;
+        }
+        self.horizon = self.horizon.max(revision);
+        self.horizon_time = self.horizon_time.max(time);
+        self.is_changed = true;
+    }
+
     /// Changes the retention, at `revision` and entry time `now`.
     pub fn retain(&mut self, retention: Retention, revision: Revision, now: Timestamp) {
         let was_on = self.is_on();

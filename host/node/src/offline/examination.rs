@@ -40,6 +40,7 @@ pub async fn examine_directory(
         return Ok(identity);
     }
     let log = directory.open_log()?;
+    log.verify()?;
     for shard in [ShardId::SYSTEM].into_iter().chain((0..identity.shards).map(ShardId::new)) {
         let dir = directory.shard(shard);
         let log = log.shard(shard);

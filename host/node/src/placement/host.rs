@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::ShardId;
-use aspen_store::StoreError;
+use aspen_store::{LogId, StoreError};
 use tokio::time::sleep;
 
 use crate::error::NodeError;
@@ -44,13 +44,27 @@ pub async fn host(node: &Arc<LocalNode>, shard: ShardId, epoch: u64) -> bool {
 }
 
 /// Opens the replica of `shard`. A replica that has lost its state waits for a copy from its peers,
-/// if it has any.
+/// if it has any. Without peers, it discards the changes that it cannot rebuild.
 pub async fn open_replica(node: &Arc<LocalNode>, shard: ShardId) -> Result<(), NodeError> {
-    match node.opener().open(shard).await {
+    let mut opened = node.opener().open(shard).await;
+    if let Err(NodeError::Store { source: StoreError::ChangeLogLost { purged, .. } }) = &opened
+        && is_only_replica(node, shard, *purged)?
+    {
+        node.opener().discard_corrupt_changes(shard).await?;
+        opened = node.opener().open(shard).await;
+    }
+    match opened {
         Ok(replica) => drop(node.set_replica(shard, Some(replica))),
         Err(error) => wait_for_state(node, shard, error)?,
     }
     Ok(())
+}
+
+fn is_only_replica(node: &LocalNode, shard: ShardId, purged: LogId) -> Result<bool, StoreError> {
+    let replicas = node.map().replicas(shard);
+    // The map is empty until the system group is open.
+    Ok(matches!(&replicas[..], [(id, _)] if *id == node.id())
+        || LostState::of(node, shard, purged)?.is_none())
 }
 
 /// Starts recovering the replica of `shard` if its state is lost and its peers have a copy.

@@ -63,7 +63,7 @@ async fn repair(node: Arc<LocalNode>, shard: ShardId) {
     }
 }
 
-/// Reads the files of one replica after another, pausing for `every` between passes.
+/// Reads the files of each replica and then the Raft log, pausing for `every` between passes.
 pub async fn scrub_replicas(node: Weak<LocalNode>, every: Duration) {
     sleep(every.min(SCRUB_DELAY)).await;
     while let Some(router) = node.upgrade().map(|node| node.router()) {
@@ -72,8 +72,7 @@ pub async fn scrub_replicas(node: Weak<LocalNode>, every: Duration) {
             while let Some(at) = next
                 && let Some(replica) = node.upgrade().and_then(|node| node.replica(shard))
             {
-                let has_peers = replica.voter_count() > 1;
-                let step = replica.reader.offload(move |reader| reader.scrub(at, has_peers)).await;
+                let step = replica.reader.offload(move |reader| reader.scrub(at)).await;
                 next = step.unwrap_or_else(|error| {
                     tracing::error!("{shard}: {}", failed(error));
                     None
@@ -81,7 +80,22 @@ pub async fn scrub_replicas(node: Weak<LocalNode>, every: Duration) {
                 sleep(SCRUB_PAUSE).await;
             }
         }
+        scrub_log(&node).await;
         tracing::info!("the scrub of all replicas has finished");
         sleep(every).await;
+    }
+}
+
+/// Reports corrupt segments. The node keeps running, because they may be purged without being read.
+async fn scrub_log(node: &Weak<LocalNode>) {
+    let numbers = node.upgrade().map(|node| node.opener().log.segment_numbers());
+    for number in numbers.unwrap_or_default() {
+        let Some(log) = node.upgrade().map(|node| node.opener().log.clone()) else { return };
+        let scrubbed = log.scrub(number).await;
+        drop(log);
+        match scrubbed {
+            Ok(steps) => sleep(SCRUB_PAUSE * steps).await,
+            Err(error) => tracing::error!("{error}"),
+        }
     }
 }

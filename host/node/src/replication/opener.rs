@@ -73,6 +73,19 @@ impl ReplicaOpener {
         Ok(())
     }
 
+    /// Discards the corrupt part of a closed replica's change log.
+    pub async fn discard_corrupt_changes(&self, shard: ShardId) -> Result<(), NodeError> {
+        let dir = self.dir(shard);
+        let permit = self.open_permits.clone().acquire_owned().await;
+        let done = Runtime::spawn_blocking(move || {
+            let _permit = permit;
+            aspen_store::discard_corrupt_changes(&dir)
+        })
+        .await;
+        done.boxed().context(RaftSnafu { what: "panic while repairing the change log" })??;
+        Ok(())
+    }
+
     /// Opens the state of a shard and joins the Raft group.
     pub async fn open(&self, shard: ShardId) -> Result<Replica, NodeError> {
         let mut reader = None;

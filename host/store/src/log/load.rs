@@ -1,28 +1,26 @@
-//! Loads and verifies the log's files at startup.
+//! Loads the log at startup.
 //!
-//! Guarantees that a successfully opened log is intact: every segment is present and belongs to
-//! this node, redb has verified every page checksum, no shard has gaps, the journal has been
-//! replayed, and any interrupted segment rollover or purge has been completed. No segment is
-//! deleted until all those in use have been verified.
+//! Guarantees that every segment is present, the last two are intact and belong to this node, the
+//! journal has been replayed, and any interrupted segment rollover or purge has been completed.
+//! Out of scope: older segments, which are verified before their first read (`segment.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use aspen_core::codec::decode;
 use aspen_core::ids::ShardId;
-use redb::DatabaseError::{RepairAborted, Storage};
-use redb::{ReadTransaction, ReadableTable, StorageError};
+use redb::{ReadTransaction, ReadableTable};
 use tokio::sync::mpsc;
 
 use super::directory::{JOURNAL, LogDirectory, NEXT_SEGMENT, segment_name, segment_number};
 use super::failure::{corrupt, log_error};
 use super::journal::{self, Journal};
 use super::manifest::{Manifests, ShardManifest};
-use super::segment::{Cleanup, ENTRIES, MANIFESTS, Segment, SegmentHeader, builder};
+use super::segment::{Cleanup, ENTRIES, MANIFESTS, Segment, SegmentHeader, open};
 use super::segment_set::{SegmentSet, create_segment};
 use super::sizes::LogSizes;
 use super::tail::{ShardTail, tail_of};
-use crate::error::{ForeignLogSnafu, Identity, StoreError};
+use crate::error::{Identity, StoreError};
 use crate::limits::LOG_ENTRY_OVERHEAD_BYTES;
 
 /// Returns the segments and an empty journal. Creates a log if the directory is empty.
@@ -55,13 +53,24 @@ pub fn load(
     };
     let manifests = active.view(read_manifests)?;
     let mut sealed = BTreeMap::new();
-    let used = manifests.values().flat_map(|it| &it.extents).map(|extent| extent.segment);
-    for number in used.filter(|it| *it != header.number).collect::<BTreeSet<u64>>() {
+    let mut used = BTreeMap::<u64, u64>::new();
+    for extent in manifests.values().flat_map(|it| &it.extents) {
+        *used.entry(extent.segment).or_default() += extent.bytes;
+    }
+    used.remove(&header.number);
+    for (number, live_bytes) in used.into_iter().rev() {
         if !numbers.remove(&number) {
             return Err(missing(&segment_name(number)));
         }
-        let (segment, header) = open(directory, identity, number, false)?;
-        sealed.insert(number, (segment, header.bytes));
+        let segment = if sealed.is_empty() {
+            // The newest one must be sealed, so that the loss of the active segment is detected.
+            let (segment, header) = open(directory, identity, number, false)?;
+            (segment, header.bytes)
+        } else {
+            // A segment is sealed once it is full, which gives a lower bound for its size.
+            (Segment::unverified(directory, number, identity), live_bytes.max(segment_bytes))
+        };
+        sealed.insert(number, segment);
     }
     // Delete unused segments before replaying the journal, which may need the disk space.
     numbers.into_iter().try_for_each(|it| directory.remove(&segment_name(it))).map_err(failed)?;
@@ -92,43 +101,6 @@ pub fn load(
     Ok((segments, journal))
 }
 
-/// Opens and verifies a segment. Also seals it if it is not the last segment and a crash left it
-/// unsealed.
-fn open(
-    directory: &Arc<dyn LogDirectory>,
-    expected: Identity,
-    number: u64,
-    is_last: bool,
-) -> Result<(Arc<Segment>, SegmentHeader), StoreError> {
-    let name = segment_name(number);
-    let mut builder = builder();
-    let path = directory.path().join(&name);
-    let mut segment = Segment::new(directory, number, None);
-    builder.set_check_integrity_on_open(true);
-    let is_sealed = match (!is_last).then(|| directory.view(&name, &builder).map(drop)) {
-        Some(Ok(())) => segment.header()?.is_sealed,
-        // If a crash interrupts the rollback of a torn commit, a read-only open reports corruption.
-        // Only a writable open can distinguish this case from real corruption: it either completes
-        // the rollback or fails.
-        None | Some(Err(RepairAborted | Storage(StorageError::Corrupted(_)))) => false,
-        Some(Err(error)) => return Err(log_error("opening", path, error)),
-    };
-    if !is_sealed {
-        let db = directory.open(&name, &builder).map_err(|it| log_error("opening", &path, it))?;
-        segment = Segment::new(directory, number, Some(db));
-    }
-    let header = segment.header()?;
-    let found = header.identity;
-    snafu::ensure!(found == expected, ForeignLogSnafu { path, expected, found });
-    if header.number != number {
-        return Err(log_error("opening", path, corrupt("the file has been renamed")));
-    }
-    if !is_sealed && !is_last {
-        segment.seal()?;
-    }
-    Ok((segment, header))
-}
-
 fn read_manifests(view: &ReadTransaction) -> Result<Manifests, redb::Error> {
     let mut manifests = Manifests::new();
     for row in view.open_table(MANIFESTS)?.iter()? {
@@ -146,7 +118,12 @@ fn load_tail(tail: &ShardTail, manifest: &ShardManifest) -> Result<(), StoreErro
     let mut sizes = LogSizes::default();
     let mut last = None;
     let mut next = extents.first().map_or(0, |(indexes, _)| indexes.start);
-    for (indexes, segment) in &extents {
+    for ((indexes, segment), extent) in extents.iter().zip(&manifest.extents) {
+        if !segment.is_verified() && next == indexes.start {
+            sizes.push_evenly(indexes.clone(), extent.bytes);
+            next = indexes.end;
+            continue;
+        }
         segment.view(|view| {
             let entries = view.open_table(ENTRIES)?;
             for row in entries.range((shard, indexes.start)..(shard, indexes.end))? {

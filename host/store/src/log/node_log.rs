@@ -1,8 +1,9 @@
 //! The node-wide log, which is opened once and provides a [`ShardLog`] per shard.
 //!
-//! Guarantees that an invalid file is rejected on open, and that dropping the last handle stops the
-//! writer and releases the files.
+//! Guarantees that an invalid file is rejected before it is used, and that dropping the last handle
+//! stops the writer and releases the files.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -20,13 +21,16 @@ use super::directory::{LogDirectory, LogFiles, segment_number};
 use super::failure::Failure;
 use super::load::load;
 use super::request::LogRequest;
+use super::segment::Segment;
 use super::shard_log::{LogHandle, ShardLog};
 use super::tail::tail_of;
 use super::writer::{LogWriter, clean};
 use crate::error::{FileSnafu, Identity, LogCorruptSnafu, StoreError};
 use crate::files;
-use crate::limits::{LOG_REQUESTS_MAX, LOG_SEGMENT_BYTES, LOG_WRITER_STACK_BYTES};
-use crate::runtime::spawn_worker;
+use crate::limits::{
+    LOG_REQUESTS_MAX, LOG_SEGMENT_BYTES, LOG_WRITER_STACK_BYTES, SCRUB_STEP_BYTES,
+};
+use crate::runtime::{on_reader, spawn_worker};
 use crate::space::DiskSpace;
 use crate::throttle::{IoThrottle, Reservation};
 
@@ -38,8 +42,8 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log of node `identity` in directory `path`, creating it if none exists. Reads and
-    /// verifies every segment.
+    /// Opens the log of node `identity` in directory `path`, creating it if none exists. Older
+    /// segments are verified only when they are first read.
     pub fn open(path: impl AsRef<Path>, identity: Identity) -> Result<Log, StoreError> {
         let path = path.as_ref();
         let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
@@ -93,6 +97,33 @@ impl Log {
         let worker = spawn_worker("aspen-log", LOG_WRITER_STACK_BYTES, writer.run(failure));
         *handle.worker.lock() = Some(worker.context(starting)?);
         Ok(Log { handle: Arc::new(handle), throttle })
+    }
+
+    /// Verifies the segments that have not been read since the log was opened. Blocks on disk I/O.
+    pub fn verify(&self) -> Result<(), StoreError> {
+        self.segments().values().try_for_each(|segment| segment.verify_once().map(drop))
+    }
+
+    /// Returns the numbers of the segments that hold entries.
+    pub fn segment_numbers(&self) -> Vec<u64> {
+        self.segments().into_keys().collect()
+    }
+
+    /// Verifies a segment on the reader pool, if it is sealed and still in use. Returns the amount
+    /// of work, in steps of a [`crate::Scrub`].
+    pub async fn scrub(&self, number: u64) -> io::Result<u32> {
+        let Some(segment) = self.segments().remove(&number) else { return Ok(0) };
+        let was_read = on_reader(move || segment.scrub()).await??;
+        Ok(if was_read { (LOG_SEGMENT_BYTES / SCRUB_STEP_BYTES as u64) as u32 } else { 0 })
+    }
+
+    fn segments(&self) -> BTreeMap<u64, Arc<Segment>> {
+        let mut segments = BTreeMap::new();
+        for tail in self.handle.shards.lock().values() {
+            let memory = tail.memory.lock();
+            segments.extend(memory.extents.iter().map(|(_, it)| (it.number, it.clone())));
+        }
+        segments
     }
 
     /// Returns true if directory `path` contains a log, which is not necessarily intact.

@@ -12,6 +12,7 @@
 //!
 //! Guarantees that an entry is read back intact or rejected with an error that suggests a remedy,
 //! and that a sealed segment uses a file descriptor and a page cache only during a read.
+//! A segment from an earlier run is verified in full before its first read.
 //! Out of scope: which entries are still part of the log (`manifest.rs`).
 
 use std::ops::Range;
@@ -21,10 +22,12 @@ use std::sync::{Arc, OnceLock};
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::ShardId;
-use aspen_core::sync::RwLock;
+use aspen_core::panic::contain;
+use aspen_core::sync::{Mutex, RwLock};
+use redb::DatabaseError::{RepairAborted, Storage};
 use redb::{
-    AccessGuard, Builder, Database, ReadTransaction, ReadableDatabase, ReadableTable, Table,
-    TableDefinition, WriteTransaction,
+    AccessGuard, Builder, Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageError,
+    Table, TableDefinition, WriteTransaction,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -34,7 +37,7 @@ use super::entry_codec::{decode_entry, encode_entry};
 use super::failure::{corrupt, log_error};
 use super::journal::JournalMarker;
 use super::manifest::ShardManifest;
-use crate::error::{Identity, StoreError};
+use crate::error::{ForeignLogSnafu, Identity, StoreError};
 use crate::limits::{LOG_CHUNK_BYTES_MAX, LOG_PAGE_CACHE_BYTES};
 use crate::types::RaftEntry;
 
@@ -72,6 +75,9 @@ pub struct SegmentHeader {
 pub struct Segment {
     directory: Arc<dyn LogDirectory>,
     name: String,
+    pub number: u64,
+    /// The expected owner, until the file has been verified.
+    unverified: Mutex<Option<Identity>>,
     /// The open database, or `None` if the file is not open for writing.
     db: RwLock<Option<Database>>,
     /// Once this is set, the file is deleted after its last reader has finished.
@@ -88,7 +94,53 @@ impl Segment {
     pub fn new(directory: &Arc<dyn LogDirectory>, number: u64, db: Option<Database>) -> Arc<Self> {
         let directory = directory.clone();
         let name = segment_name(number);
-        Arc::new(Self { directory, name, db: RwLock::new(db), obsolete: OnceLock::new() })
+        let (unverified, obsolete) = (Mutex::new(None), OnceLock::new());
+        Arc::new(Self { directory, name, number, unverified, db: RwLock::new(db), obsolete })
+    }
+
+    /// Returns a segment other than the last, without reading its file.
+    pub fn unverified(
+        directory: &Arc<dyn LogDirectory>,
+        number: u64,
+        owner: Identity,
+    ) -> Arc<Self> {
+        let segment = Self::new(directory, number, None);
+        *segment.unverified.lock() = Some(owner);
+        segment
+    }
+
+    pub fn is_verified(&self) -> bool {
+        self.unverified.lock().is_none()
+    }
+
+    /// Verifies the whole file, unless that has been done. Returns true if it read the file.
+    pub fn verify_once(&self) -> Result<bool, StoreError> {
+        let mut unverified = self.unverified.lock();
+        let Some(owner) = *unverified else { return Ok(false) };
+        self.contained(|| open(&self.directory, owner, self.number, false))?;
+        *unverified = None;
+        Ok(true)
+    }
+
+    /// Verifies the whole file, unless it is open for writing. Returns true if it read the file.
+    pub fn scrub(&self) -> Result<bool, StoreError> {
+        if self.db.read().is_some() {
+            return Ok(false);
+        }
+        if !self.verify_once()? {
+            let mut builder = builder();
+            builder.set_check_integrity_on_open(true);
+            let check = || self.directory.view(&self.name, &builder).map(drop);
+            self.contained(|| check().map_err(|it| log_error("scrubbing", self.path(), it)))?;
+        }
+        Ok(true)
+    }
+
+    /// Runs `read`, in which redb may panic on a corrupt file instead of returning an error.
+    fn contained<T>(&self, read: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+        contain(read).unwrap_or_else(|| {
+            Err(log_error("reading", self.path(), corrupt("redb panicked while reading it")))
+        })
     }
 
     pub fn path(&self) -> PathBuf {
@@ -100,11 +152,12 @@ impl Segment {
         &self,
         read: impl FnOnce(&ReadTransaction) -> Result<T, redb::Error>,
     ) -> Result<T, StoreError> {
+        self.verify_once()?;
         let run = || match &*self.db.read() {
             Some(db) => read(&db.begin_read()?),
             None => read(&self.directory.view(&self.name, &builder())?.begin_read()?),
         };
-        run().map_err(|error| log_error("reading", self.path(), error))
+        self.contained(|| run().map_err(|error| log_error("reading", self.path(), error)))
     }
 
     pub fn header(&self) -> Result<SegmentHeader, StoreError> {
@@ -132,7 +185,7 @@ impl Segment {
                 let (offset, length, checksum) = row.ok_or_else(|| invalid("is missing"))?.value();
                 let bytes = read_blocks(&blocks, &mut block, offset, length as usize)?;
                 // Verify the checksum on every read, because redb verifies its own checksums only
-                // at startup.
+                // when it checks a whole file.
                 if seahash::hash(&bytes) != checksum {
                     return Err(invalid("does not match its checksum").into());
                 }
@@ -196,6 +249,43 @@ impl Drop for Segment {
             let _ = cleaner.send(Cleanup::Remove(self.name.clone()));
         }
     }
+}
+
+/// Opens and verifies a segment. Also seals it if it is not the last segment and a crash left it
+/// unsealed.
+pub fn open(
+    directory: &Arc<dyn LogDirectory>,
+    expected: Identity,
+    number: u64,
+    is_last: bool,
+) -> Result<(Arc<Segment>, SegmentHeader), StoreError> {
+    let name = segment_name(number);
+    let mut builder = builder();
+    let path = directory.path().join(&name);
+    let mut segment = Segment::new(directory, number, None);
+    builder.set_check_integrity_on_open(true);
+    let is_sealed = match (!is_last).then(|| directory.view(&name, &builder).map(drop)) {
+        Some(Ok(())) => segment.header()?.is_sealed,
+        // If a crash interrupts the rollback of a torn commit, a read-only open reports corruption.
+        // Only a writable open can distinguish this case from real corruption: it either completes
+        // the rollback or fails.
+        None | Some(Err(RepairAborted | Storage(StorageError::Corrupted(_)))) => false,
+        Some(Err(error)) => return Err(log_error("opening", path, error)),
+    };
+    if !is_sealed {
+        let db = directory.open(&name, &builder).map_err(|it| log_error("opening", &path, it))?;
+        segment = Segment::new(directory, number, Some(db));
+    }
+    let header = segment.header()?;
+    let found = header.identity;
+    snafu::ensure!(found == expected, ForeignLogSnafu { path, expected, found });
+    if header.number != number {
+        return Err(log_error("opening", path, corrupt("the file has been renamed")));
+    }
+    if !is_sealed && !is_last {
+        segment.seal()?;
+    }
+    Ok((segment, header))
 }
 
 pub fn builder() -> Builder {

@@ -7,9 +7,10 @@
 //!
 //! Guarantees that sizes are accurate to within [`LOG_SAMPLE_BYTES`] or one entry, whichever is
 //! larger, because the size is sampled at that interval instead of per entry. Out of scope: page
-//! rounding in the file (`segment.rs`).
+//! rounding in the file (`segment.rs`). After a restart, older segments have only estimates.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use crate::limits::LOG_SAMPLE_BYTES;
 
@@ -33,6 +34,17 @@ impl LogSizes {
         let marked = self.marks.back().map_or(self.deleted, |(_, upto)| *upto);
         if self.total - marked >= LOG_SAMPLE_BYTES {
             self.marks.push_back((index, self.total));
+        }
+    }
+
+    /// Accounts for entries of which only the total size is known.
+    pub fn push_evenly(&mut self, mut indexes: Range<u64>, mut bytes: u64) {
+        while !indexes.is_empty() {
+            let left = indexes.end - indexes.start;
+            let count = (left * LOG_SAMPLE_BYTES).div_ceil(bytes.max(1)).min(left);
+            let share = bytes * count / left;
+            (indexes.start, bytes) = (indexes.start + count, bytes - share);
+            self.push(indexes.start - 1, share as usize);
         }
     }
 
@@ -101,6 +113,14 @@ mod tests {
         assert_eq!((sizes.between(0, 600), sizes.cut(600, 0)), (0, None));
         sizes.push(501, 7);
         assert_eq!(sizes.between(500, 501), 7);
+    }
+
+    #[test]
+    fn storage_log_sizes_spread_a_total_evenly() {
+        let mut sizes = LogSizes::default();
+        sizes.push_evenly(1..10_001, 2_000_003);
+        assert_eq!(sizes.between(0, 10_000), 2_000_003);
+        assert!(sizes.between(0, 5_000).abs_diff(1_000_000) <= LOG_SAMPLE_BYTES);
     }
 
     #[test]

@@ -26,9 +26,8 @@ pub enum Scrub {
 }
 
 impl StateReader {
-    /// Checks about 256 KiB, and returns the next position. Blocks on disk I/O. Only a peer can
-    /// repair the change log, so without `has_peers` its corruption is merely reported.
-    pub fn scrub(&self, at: Scrub, has_peers: bool) -> Result<Option<Scrub>, HostError> {
+    /// Checks about 256 KiB, and returns the next position. Blocks on disk I/O.
+    pub fn scrub(&self, at: Scrub) -> Result<Option<Scrub>, HostError> {
         let shared = &self.shared;
         let _segments = shared.snapshots.pins().pin_all();
         // A new connection has no cached pages.
@@ -54,8 +53,7 @@ impl StateReader {
             Scrub::Changes(mut after) => {
                 while bytes < SCRUB_STEP_BYTES {
                     let block = check_changes_after(db, &shared.dir, after).map_err(failed);
-                    let block = if has_peers { shared.checked(block)? } else { block? };
-                    let Some((last, size)) = block else {
+                    let Some((last, size)) = shared.checked(block)? else {
                         let current = shared.snapshots.current();
                         return Ok(current.map(|it| Scrub::Snapshot(it.snapshot.unchecked(), 0)));
                     };

@@ -120,6 +120,15 @@ pub fn recover(
     Ok(state)
 }
 
+/// Resolves [`StoreError::ChangeLogLost`] for a shard's only replica, which must be closed. The
+/// changes up to the last corrupt block are discarded as if they had expired.
+pub fn discard_corrupt_changes(dir: &Path) -> Result<(), StoreError> {
+    let Some(file) = newest(dir)? else { return Ok(()) };
+    SqliteState::open(&file, false)
+        .and_then(SqliteState::discard_corrupt_changes)
+        .map_err(state_error("discarding corrupt changes", &file.path))
+}
+
 /// Makes the next open check all files in `dir`.
 pub fn mark_suspect(dir: &Path) -> Result<(), StoreError> {
     let mark = dir.join(SUSPECT_MARKER);

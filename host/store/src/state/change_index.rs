@@ -155,6 +155,22 @@ pub fn check(db: &Connection, dir: &Path) -> Result<(), StateFileError> {
     scan(db, 0, |block| block.read(dir).map(|_| true))
 }
 
+/// Returns the last revision and the timestamp of the newest corrupt block.
+pub fn last_corrupt(
+    db: &Connection,
+    dir: &Path,
+) -> Result<Option<(Revision, Timestamp)>, StateFileError> {
+    let mut found = None;
+    scan(db, 0, |block| match block.read(dir) {
+        Err(error) if error.is_corruption() => {
+            found = Some((Revision::new(block.last), Timestamp::new(block.time)));
+            Ok(true)
+        }
+        read => read.map(|_| true),
+    })?;
+    Ok(found)
+}
+
 /// Checks the first block after `revision`. Returns its last revision and its size.
 pub fn check_after(
     db: &Connection,

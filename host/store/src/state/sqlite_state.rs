@@ -173,6 +173,19 @@ impl SqliteState {
         change_index::check(&self.db, self.file.dir())
     }
 
+    /// Advances the retention horizon past every corrupt block of the change log.
+    pub fn discard_corrupt_changes(mut self) -> Result<(), StateFileError> {
+        let corrupt = change_index::last_corrupt(&self.db, self.file.dir())?;
+        let Some((revision, time)) = corrupt else { return Ok(()) };
+        let shard = self.owner.shard;
+        tracing::error!("{shard} has lost its change log up to {revision}; its keys are intact");
+        self.resident.change_log.discard_through(revision, time);
+        execute(&self.db, "BEGIN IMMEDIATE", [])?;
+        meta::put(&self.db, meta::CHANGE_LOG, &self.resident.change_log)?;
+        change_index::expire(&self.db, &mut self.segments, revision)?;
+        execute(&self.db, "COMMIT", [])
+    }
+
     /// Deletes segments that neither this state nor a snapshot needs.
     pub fn reclaim_segments(&mut self, throttle: &IoThrottle) -> Result<(), StateFileError> {
         let dir = self.file.dir();

@@ -328,10 +328,7 @@ fn storage_corrupt_segment_is_detected_by_the_scrub() {
             close_state(machine, reader).await;
             corrupt(&segment(dir.path(), 2));
             let (machine, reader) = open_state(dir.path());
-            for has_peers in [false, true] {
-                scrub(&reader, has_peers).unwrap_err();
-                assert_eq!(reader.is_corrupt(), has_peers);
-            }
+            assert!(scrub(&reader).is_err() && reader.is_corrupt());
             close_state(machine, reader).await;
             assert_retains(&open_state(dir.path()).1, 1..=10);
         });
@@ -349,7 +346,7 @@ fn storage_corrupt_shared_segment_loses_no_records_and_is_repaired_by_a_peer() {
             let crashed = crashed_copy(dir.path());
             corrupt(&segment(crashed.path(), 1));
             let (machine, reader) = try_open_state(crashed.path(), purged).unwrap();
-            scrub(&reader, true).unwrap_err();
+            scrub(&reader).unwrap_err();
             close_state(machine, reader).await;
             for _ in 0..2 {
                 let error = try_open_state(crashed.path(), purged).err().unwrap();
@@ -364,6 +361,31 @@ fn storage_corrupt_shared_segment_loses_no_records_and_is_repaired_by_a_peer() {
             assert_retains(&try_open_state(crashed.path(), purged).unwrap().1, 1..=20);
         }
     });
+}
+
+#[test]
+fn storage_only_replica_discards_the_changes_that_it_cannot_rebuild() {
+    let purged = Some(log_id(1, 10));
+    for corrupt in CORRUPTIONS {
+        let dir = tempfile::tempdir().unwrap();
+        run(async {
+            let (machine, reader) = two_segments(dir.path()).await;
+            corrupt(&segment(dir.path(), 1));
+            reader.changes(Revision::new(0), &mut |_| true).unwrap_err();
+            close_state(machine, reader).await;
+            assert!(try_open_state(dir.path(), purged).is_err());
+            crate::discard_corrupt_changes(&dir.path().join("s0")).unwrap();
+            let (mut machine, reader) = try_open_state(dir.path(), purged).unwrap();
+            machine.cover(purged).await.unwrap();
+            write(&mut machine, 21..=22).await;
+            let log = reader.changes(Revision::new(9), &mut |_| true).unwrap().unwrap_err();
+            assert_eq!(log.horizon, Revision::new(10));
+            assert!(reader.revision_at(Timestamp::new(99)).unwrap().is_err());
+            assert_retains(&reader, 11..=22);
+            scrub(&reader).unwrap();
+            assert!(can_send(&reader));
+        });
+    }
 }
 
 /// Reads the current snapshot as two concurrent transfers would.

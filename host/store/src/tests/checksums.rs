@@ -130,17 +130,17 @@ fn storage_scrub_finds_a_corrupt_page_that_startup_does_not_read() {
         let puts = (1..=9).map(|n| put(n, None, &n.to_string(), &n.to_string().repeat(100_000)));
         apply(&mut machine, puts.collect()).await.unwrap();
         machine.cover(Some(log_id(1, 9))).await.unwrap();
-        scrub(&reader, true).unwrap();
+        scrub(&reader).unwrap();
         close_state(machine, reader).await;
         edit(&dir.path().join(DATABASE), |bytes| {
             let at = bytes.windows(100).rposition(|it| it == [b'9'; 100]).unwrap();
             bytes[at] ^= 1;
         });
         let (machine, reader) = open_state(dir.path());
-        assert!(scrub(&reader, false).is_err() && reader.is_corrupt());
+        assert!(scrub(&reader).is_err() && reader.is_corrupt());
         close_state(machine, reader).await;
         let (_machine, reader) = open_state(dir.path());
-        scrub(&reader, true).unwrap();
+        scrub(&reader).unwrap();
         assert!(reader.applied() == 9 && !dir.path().join("s0/state.suspect").exists());
     });
 }

@@ -166,10 +166,10 @@ pub fn connect(path: &Path) -> Connection {
 }
 
 /// Runs a whole pass of the scrub.
-pub fn scrub(reader: &StateReader, has_peers: bool) -> Result<(), HostError> {
+pub fn scrub(reader: &StateReader) -> Result<(), HostError> {
     let mut next = Some(crate::Scrub::default());
     while let Some(at) = next {
-        next = reader.scrub(at, has_peers)?;
+        next = reader.scrub(at)?;
     }
     Ok(())
 }

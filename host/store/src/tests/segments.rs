@@ -233,6 +233,10 @@ fn storage_idle_shard_does_not_pin_old_segments() {
     assert_eq!(run(recover(&disks, allowed, "idle"))[1].entries.len(), 30);
 }
 
+fn reopen(dir: &Path) -> Result<Log, StoreError> {
+    Log::open_in(Arc::new(LogFiles(dir.into())), ME, SEGMENT_BYTES)
+}
+
 /// Writes one entry to each of `count` segments, leaving an empty active segment after them.
 async fn filled(dir: &Path, identity: Identity, count: u64) {
     let log = Log::open_in(Arc::new(LogFiles(dir.into())), identity, SEGMENT_BYTES).unwrap();
@@ -249,7 +253,14 @@ fn storage_missing_foreign_or_corrupt_segment_is_refused_and_nothing_is_deleted(
     run(filled(dir.path(), ME, 3));
     run(filled(other.path(), Identity { cluster: 8, ..ME }, 3));
     let refused = |reason: &str| {
-        let error = run(async { Log::open(dir.path(), ME).err().unwrap().to_string() });
+        let error = run(async {
+            let log = reopen(dir.path())?;
+            let verified = log.verify();
+            log.close().await.unwrap();
+            verified
+        })
+        .unwrap_err()
+        .to_string();
         assert!(error.contains(reason), "{error}");
     };
     let name = |number: u64| format!("{number:08}.redb");
@@ -270,8 +281,33 @@ fn storage_missing_foreign_or_corrupt_segment_is_refused_and_nothing_is_deleted(
         }
         fs::write(&path, good).unwrap();
     }
-    let found = run(async { contents(&Log::open(dir.path(), ME).unwrap()).await });
+    let found = run(async { contents(&reopen(dir.path()).unwrap()).await });
     assert_eq!(found[0].entries.len(), 3);
+}
+
+#[test]
+fn storage_old_segment_is_verified_on_its_first_read_and_by_the_scrub() {
+    let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    run(async {
+        filled(dir.path(), ME, 4).await;
+        filled(other.path(), Identity { cluster: 8, ..ME }, 1).await;
+        // The entry in this segment matches its checksum.
+        fs::copy(other.path().join("00000001.redb"), dir.path().join("00000001.redb")).unwrap();
+        let log = reopen(dir.path()).unwrap();
+        let mut shard = log.shard(SHARD);
+        assert!(shard.bytes_between(0, 4) > 36_000);
+        assert_eq!(shard.try_get_log_entries(2..).await.unwrap().len(), 3);
+        let error = shard.try_get_log_entries(..).await.unwrap_err().to_string();
+        assert!(error.contains("belongs to"), "{error}");
+        let path = dir.path().join("00000002.redb");
+        let mut bytes = fs::read(&path).unwrap();
+        bytes.iter_mut().skip(4_100).step_by(4_096).for_each(|byte| *byte ^= 1);
+        fs::write(&path, bytes).unwrap();
+        assert_eq!(log.segment_numbers(), [1, 2, 3, 4]);
+        for number in 1..=4 {
+            assert_eq!(log.scrub(number).await.is_ok(), number > 2);
+        }
+    });
 }
 
 #[test]
@@ -279,7 +315,9 @@ fn storage_entry_corrupted_after_startup_is_not_returned() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         filled(dir.path(), ME, 3).await;
-        let mut log = Log::open(dir.path(), ME).unwrap().shard(SHARD);
+        let log = reopen(dir.path()).unwrap();
+        log.verify().unwrap();
+        let mut log = log.shard(SHARD);
         let path = dir.path().join("00000002.redb");
         let mut bytes = fs::read(&path).unwrap();
         let at = bytes.windows(100).position(|window| window == [2; 100]).unwrap();

@@ -63,6 +63,7 @@ impl RecoverySource {
         }
         let copy = Directory::open_existing(scratch)?;
         let source = RecoverySource::new(copy.identity()?, copy.open_log()?, data.into());
+        source.log.verify()?;
         Ok(RecoverySource { _lock: lock, ..source })
     }
 
