@@ -5,9 +5,11 @@ replicas differ, or the tables do not reflect exactly the acknowledged transacti
 """
 
 import contextlib
+import json
 import re
 import shutil
 import signal
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -60,14 +62,24 @@ class Cluster(tpcc.Aspen):
         shutil.rmtree(self.directory / "3")
         self.recover("replacement", 4, "--join", self.address(), "--replace", 3)
 
+    def replica_rows(self):
+        """Returns the replicas that respond. The command's exit code is 1 while a node is down."""
+        words = [self.options.aspen, "--connect", self.address(), "status", "--json"]
+        # A failed run deletes the directory, which ends a recovery that is still polling.
+        done = subprocess.run(words, cwd=self.directory, capture_output=True, text=True)
+        if not done.stdout.startswith("["):
+            raise Failure(f"`aspen status` failed\n{done.stdout}{done.stderr}")
+        return [it for it in json.loads(done.stdout) if "shard" in it]
+
     def recover(self, name, node, *words):
         def has_caught_up():
             voters = [{"node": it, "voter": True} for it in sorted(self.processes)]
-            rows = [it for it in self.cli("status") if it.get("replicas") == voters]
+            rows = [it for it in self.replica_rows() if it["replicas"] == voters]
             return len(rows) == 3 * self.shards and all(
                 it["applied"] >= applied[it["shard"]] for it in rows)
 
-        applied = {it["shard"]: it["applied"] for it in self.cli("status") if it["node"] == 1}
+        rows = sorted(self.wait("the status", self.replica_rows), key=lambda it: it["applied"])
+        applied = {it["shard"]: it["applied"] for it in rows}
         started = time.monotonic()
         self.start_node(node, *words)
         self.wait(f"the {name}", has_caught_up, WAIT_SECONDS)
@@ -106,9 +118,12 @@ def measure(options, directory):
         log(f"{rows:,} rows, {before >> 20:,} MiB on each node")
         if before < limit:
             raise Failure("the data fits in memory; lower --memory or raise --warehouses")
+        expect("leaders deposed while loading", cluster.deposed_leaders(), [])
         schedule = {PERIODS // 5: cluster.crash, PERIODS // 2: cluster.replace}
         periods, faults = [], []
         for period in range(PERIODS):
+            if faults and faults[0].done():
+                faults.pop(0).result()
             if period in schedule:
                 faults.append(pool.submit(schedule[period]))
             result = tpcc.drive(cluster, "standard", CLIENTS, 1 / PERIODS)

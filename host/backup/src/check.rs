@@ -94,7 +94,8 @@ fn with_valid_ranges(files: &Files, error: BackupError) -> BackupError {
     }
 }
 
-fn check_base(
+/// Reads every file of a full backup.
+pub fn check_base(
     files: &Files,
     manifest: &Manifest,
     progress: &impl Fn(Totals),

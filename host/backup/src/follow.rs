@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::catalog::Functions;
 use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
+use super::check::check_base;
 use super::create::{Fallback, create_with, in_background};
 use super::error::*;
 use super::files::Files;
@@ -102,7 +103,7 @@ pub async fn follow(
                 Err(error) if stop.peek().is_none() => {
                     if error.is_disk_full() {
                         // `keep_base` does not prune during a full backup.
-                        prune_expired(files, options, progress, &report);
+                        prune_expired(files, options, progress, &report).await;
                     }
                     fails(error, &report).await?;
                 }
@@ -138,6 +139,8 @@ struct Progress {
     time: Cell<u64>,
     /// True if files are missing, in which case the chain must restart.
     is_broken: Cell<bool>,
+    /// The timestamp of a full backup that failed its check, and is not read again.
+    corrupt_base: Cell<Option<u64>>,
 }
 
 /// Takes a full backup whenever the chain of segments has no base backup or the latest base backup
@@ -150,7 +153,7 @@ async fn keep_base(
     report: &impl Fn(FollowEvent<'_>),
 ) -> Result<(), BackupError> {
     loop {
-        prune_expired(files, options, progress, report);
+        prune_expired(files, options, progress, report).await;
         let started = Instant::now();
         let had = progress.base.get();
         let checked = files.clone();
@@ -240,7 +243,7 @@ async fn fails(error: BackupError, report: &impl Fn(FollowEvent<'_>)) -> Result<
 }
 
 /// Removes what the recovery window no longer requires. A failure does not stop the backup.
-fn prune_expired(
+async fn prune_expired(
     files: &Files,
     options: FollowOptions,
     progress: &Progress,
@@ -249,7 +252,7 @@ fn prune_expired(
     let Some(keep) = options.keep else { return };
     // Pruning cannot be undone, so both the cluster's clock and this machine's must allow it.
     let first = progress.time.get().min(now()).saturating_sub(millis(keep));
-    if let Err(error) = prune(files, first) {
+    if let Err(error) = prune(files, first, progress).await {
         report(FollowEvent::Failed(&error));
     }
 }
@@ -455,12 +458,22 @@ async fn base(
 }
 
 /// Removes files that are not needed to restore to `first` or later. This includes corrupt ones,
-/// which would otherwise fail every later check.
-fn prune(files: &Files, first: u64) -> Result<(), BackupError> {
+/// which would otherwise fail every later check. Removes nothing if the full backup that replaces
+/// them is corrupt.
+async fn prune(files: &Files, first: u64, progress: &Progress) -> Result<(), BackupError> {
     let bases = bases(files)?;
     let Some((needed, manifest)) = bases.iter().rfind(|(_, it)| it.time <= first) else {
         return Ok(());
     };
+    if progress.corrupt_base.get() == Some(manifest.time) {
+        return Ok(());
+    }
+    // This process has no key with which to read an encrypted backup.
+    if bases[0].0.directory() != needed.directory() && manifest.recipients.is_empty() {
+        let base = (needed.clone(), manifest.clone());
+        let checked = in_background(move || check_base(&base.0, &base.1, &|_| ())).await;
+        checked.inspect_err(|_| progress.corrupt_base.set(Some(manifest.time)))?;
+    }
     let named = |number: u64| files.inside(&format!("{BASE}{number}"));
     let all: Vec<Files> = numbered(files, BASE, "")?.into_iter().map(named).collect();
     let expired = all.iter().position(|base| base.directory() == needed.directory());

@@ -9,8 +9,9 @@
 //! - `error`, `files`: errors; checksummed, optionally encrypted files
 //! - `catalog`, `manifest`, `part`, `hash`, `changes`, `functions`: the contents of a backup
 //! - `chain`, `restore_point`: continuous backups and the points in time that they cover
-//! - `throttle`, `create`, `follow`, `recovered`: creating backups
+//! - `throttle`, `create`, `recovered`: creating backups
 //! - `merge`, `restore`, `check`: restoring and verifying backups
+//! - `follow`: running a continuous backup
 
 // The simulator's runtime is a drop-in replacement for tokio.
 #[cfg(madsim)]
@@ -28,11 +29,11 @@ mod chain;
 mod restore_point;
 mod throttle;
 mod create;
-mod follow;
 mod recovered;
 mod merge;
 mod restore;
 mod check;
+mod follow;
 
 pub use check::{CheckReport, check, latest};
 pub use create::create;

@@ -18,6 +18,7 @@ use aspen_backup::{
 };
 use aspen_client::{KeyRange, LeaseId, ScanOptions, ttl};
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
+use aspen_tests::tamper;
 use futures::FutureExt;
 use serde_json::json;
 use tempfile::{TempDir, tempdir};
@@ -202,5 +203,36 @@ async fn continuous_backup_is_pruned_between_full_backups() {
     };
     follow(&store.client, &files, options, steps, |_| {}).await.unwrap();
     assert!(has("base-2"));
+    store.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_intact_full_backup_is_not_pruned() {
+    let [data, backup] = [(); 2].map(|()| tempdir().unwrap());
+    directories::unpack(&newest(), Kind::Stopped, data.path());
+    let store = Store::open(data.path(), BASE + MINUTE, NO_SNAPSHOTS).await;
+    store.clock.set_frozen(false);
+    let files = Files::new(backup.path(), Keys::default());
+    let day = Duration::from_millis(DAY);
+    let every = Duration::from_millis(100);
+    let options = FollowOptions { every, base_interval: 5 * day, keep: Some(day), rate: None };
+    let has = |base: &str| backup.path().join(base).join("manifest.json").exists();
+    let is_reported = Cell::new(false);
+    let report = |event: FollowEvent<'_>| {
+        if matches!(event, FollowEvent::Failed(error) if error.to_string().contains("base-2")) {
+            is_reported.set(true);
+        }
+    };
+    let steps = async {
+        until("the first full backup", async || has("base-1")).await;
+        store.set_clock(BASE + 6 * DAY);
+        until("the second full backup", async || has("base-2")).await;
+        let parts = tamper::files(&backup.path().join("base-2"), "shard-*.records.gz");
+        tamper::overwrite(&parts[0], 0, &[0]);
+        store.set_clock(BASE + 8 * DAY);
+        until("an attempt to prune", async || is_reported.get() || !has("base-1")).await;
+    };
+    follow(&store.client, &files, options, steps, report).await.unwrap();
+    assert!(has("base-1"));
     store.close().await;
 }

@@ -25,7 +25,7 @@ use super::manifest::{Extent, Manifests, ShardManifest};
 use super::segment::{Cleanup, Segment, SegmentHeader, builder};
 use super::sizes::LogSizes;
 use super::tail::{ShardTails, cost, tail_of};
-use crate::error::StoreError;
+use crate::error::{StoreError, chain};
 use crate::types::RaftEntry;
 
 /// The segments and the changes staged for the next commit. No writes are allowed after an error.
@@ -35,7 +35,8 @@ pub struct SegmentSet {
     pub segment_bytes: u64,
     pub active: Arc<Segment>,
     pub header: SegmentHeader,
-    /// The sealed segments and their sizes, keyed by segment number.
+    /// The sealed segments and their sizes, keyed by segment number. An unreadable segment has
+    /// size 0, so that it is never chosen for a rewrite.
     pub sealed: BTreeMap<u64, (Arc<Segment>, u64)>,
     pub manifests: Manifests,
     pub staged: Vec<(ShardId, RaftEntry)>,
@@ -111,8 +112,15 @@ impl SegmentSet {
                     entries.push((*shard, entry));
                     budget > 0
                 };
-                if !self.sealed[&number].0.read(*shard, extent.indexes.clone(), take)? {
-                    break 'read;
+                match self.sealed[&number].0.read(*shard, extent.indexes.clone(), take) {
+                    Ok(true) => {}
+                    Ok(false) => break 'read,
+                    Err(error) => {
+                        // Failing the log would restart the node, only to repeat this rewrite.
+                        tracing::error!("{}", chain(&error));
+                        self.sealed.entry(number).and_modify(|(_, bytes)| *bytes = 0);
+                        break 'read;
+                    }
                 }
             }
         }

@@ -311,6 +311,28 @@ fn storage_old_segment_is_verified_on_its_first_read_and_by_the_scrub() {
 }
 
 #[test]
+fn storage_rewrite_of_a_corrupt_segment_does_not_fail_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let log = reopen(dir.path()).unwrap();
+        let mut models = [Model::default(), Model::default()];
+        let steps = [(IDLE, Step::Append(10)), (SHARD, Step::Append(30_000)), (SHARD, Step::Vote)];
+        for (shard, step) in steps {
+            perform(&log, &mut models, shard, step).await.unwrap();
+        }
+        log.close().await.unwrap();
+        let log = reopen(dir.path()).unwrap();
+        let _boost = log.throttle().boost();
+        fs::write(dir.path().join("00000001.redb"), []).unwrap();
+        for step in [Step::Purge(1), Step::Vote, Step::Vote] {
+            perform(&log, &mut models, SHARD, step).await.unwrap();
+        }
+        assert!(log.shard(IDLE).try_get_log_entries(..).await.is_err());
+        log.close().await.unwrap();
+    });
+}
+
+#[test]
 fn storage_entry_corrupted_after_startup_is_not_returned() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
