@@ -400,6 +400,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::KeepDeadReplica => "--scenario replicas",
         Bug::IgnoreRollback => "--scenario rollback",
         Bug::IgnorePeerSpace => "--scenario space",
+        Bug::UnboundedApplyLag | Bug::TransferBeforeApply => "--scenario lag",
         _ => network_conditions(bug),
     }
 }
@@ -485,6 +486,11 @@ fn simulation_space_alarm_of_a_follower_outlasts_the_leader() {
 #[test]
 fn simulation_corrupt_replica_repairs_itself_without_a_restart() {
     Simulator::build().must_pass(&["--scenario repair"], SCENARIO_SEEDS);
+}
+
+#[test]
+fn simulation_follower_applies_its_log_before_it_takes_more_or_leads() {
+    Simulator::build().must_pass(&["--scenario lag"], SCENARIO_SEEDS);
 }
 
 #[test]

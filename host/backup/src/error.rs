@@ -122,9 +122,17 @@ impl BackupError {
     /// Returns true if a write failed for lack of disk space.
     pub(crate) fn is_disk_full(&self) -> bool {
         use std::io::ErrorKind::{QuotaExceeded, StorageFull};
+        self.io_errors().any(|error| matches!(error.kind(), StorageFull | QuotaExceeded))
+    }
+
+    /// Returns true if a system call failed, as opposed to a file having the wrong contents.
+    pub(crate) fn is_from_os(&self) -> bool {
+        self.io_errors().any(|error| error.raw_os_error().is_some())
+    }
+
+    fn io_errors(&self) -> impl Iterator<Item = &std::io::Error> {
         std::iter::successors(std::error::Error::source(self), |&error| error.source())
-            .filter_map(|error| error.downcast_ref::<std::io::Error>())
-            .any(|error| matches!(error.kind(), StorageFull | QuotaExceeded))
+            .filter_map(|error| error.downcast_ref())
     }
 }
 

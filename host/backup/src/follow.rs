@@ -472,7 +472,11 @@ async fn prune(files: &Files, first: u64, progress: &Progress) -> Result<(), Bac
     if bases[0].0.directory() != needed.directory() && manifest.recipients.is_empty() {
         let base = (needed.clone(), manifest.clone());
         let checked = in_background(move || check_base(&base.0, &base.1, &|_| ())).await;
-        checked.inspect_err(|_| progress.corrupt_base.set(Some(manifest.time)))?;
+        // An error from the operating system may be transient, so that check is repeated.
+        if checked.as_ref().is_err_and(|error| !error.is_from_os()) {
+            progress.corrupt_base.set(Some(manifest.time));
+        }
+        checked?;
     }
     let named = |number: u64| files.inside(&format!("{BASE}{number}"));
     let all: Vec<Files> = numbered(files, BASE, "")?.into_iter().map(named).collect();

@@ -226,10 +226,14 @@ pub enum Bug {
     OvertakeWaiters,
     /// A leader raises the space alarm only for its own disk.
     IgnorePeerSpace,
+    /// A follower accepts entries however many it has yet to apply.
+    UnboundedApplyLag,
+    /// Leadership is transferred to a replica that has the log but has not applied it.
+    TransferBeforeApply,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 102] = [
+    pub const ALL: [Bug; 104] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -332,6 +336,8 @@ impl Bug {
         Bug::NeverReserve,
         Bug::OvertakeWaiters,
         Bug::IgnorePeerSpace,
+        Bug::UnboundedApplyLag,
+        Bug::TransferBeforeApply,
     ];
 
     /// Returns the name that the simulation's options use.

@@ -614,6 +614,16 @@ pub const COMMIT_WAIT: Duration = Duration::from_millis(5);
 /// stall.
 pub const APPEND_WAIT: Duration = Duration::from_secs(1);
 
+/// A follower accepts no entries while more than this many committed ones wait to be applied. Raft
+/// stops handling heartbeats and votes once 1,024 apply commands are queued.
+pub const APPLY_LAG_ENTRIES_MAX: u64 = 512;
+
+/// Like [`APPLY_LAG_ENTRIES_MAX`], for the size of the entries, which Raft reads into memory.
+pub const APPLY_LAG_BYTES_MAX: u64 = 2 << 20;
+
+/// How long a leader's request waits for a follower to apply entries. Less than [`APPEND_WAIT`].
+pub const APPLY_LAG_WAIT: Duration = Duration::from_millis(500);
+
 /// Maximum size of the first append to a follower, unless one entry is larger. The follower may
 /// reject it or already have its entries.
 pub const APPEND_PROBE_BYTES: usize = 8 << 10;

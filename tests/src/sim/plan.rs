@@ -210,6 +210,12 @@ impl Plan {
             Scenario::Distance | Scenario::Hidden => self.set_tour(),
             Scenario::Backlog => self.set_backlog(),
             Scenario::Space | Scenario::Repair => self.set_storage(),
+            Scenario::Lag => {
+                self.workloads.clear();
+                // The default log holds all missed entries. Of three shards, each node leads one.
+                (self.nodes, self.shards, self.timing) = (3, 3, Timing::default());
+                self.loss = 0.0;
+            }
             Scenario::Reroute => {
                 (self.shards, self.pause) = (self.shards.min(2), Duration::from_millis(500));
                 self.set_wide_area();

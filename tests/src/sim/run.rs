@@ -29,7 +29,7 @@ use super::scenario::Scenario;
 use super::shapes::partition_in_every_shape;
 use super::site::{PATIENCE, Site};
 use super::skew::query_skewed_shards;
-use super::storage::{corrupt_each_replica, fill_follower_disk};
+use super::storage::{catch_up_slowly, corrupt_each_replica, fill_follower_disk};
 use super::trace::Trace;
 use super::upgrade::upgrade;
 use super::wide_area::{await_leaders, use_every_feature};
@@ -82,6 +82,7 @@ pub async fn run(
         Some(Scenario::Relapse) => interrupt_recovery(&cluster, &client).await,
         Some(Scenario::Space) => fill_follower_disk(&cluster, &client, &trace).await,
         Some(Scenario::Repair) => corrupt_each_replica(&cluster, &client, &trace).await,
+        Some(Scenario::Lag) => catch_up_slowly(&cluster, &client, &trace).await,
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     set_datagram_loss(&plan, plan.lasting_loss.min(LOSS_HEALED_MAX));

@@ -43,11 +43,13 @@ pub enum Scenario {
     Space,
     /// The state file of each running node is corrupted in turn.
     Repair,
+    /// A follower receives the entries that it missed much faster than it applies them.
+    Lag,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 20] = [
+    pub const ALL: [Scenario; 21] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -68,5 +70,6 @@ impl Scenario {
         Scenario::Relapse,
         Scenario::Space,
         Scenario::Repair,
+        Scenario::Lag,
     ];
 }

@@ -1,8 +1,9 @@
-//! A disk runs low on space, or corrupts pages, while its node is running.
+//! A disk runs low on space, corrupts pages or slows down apply, while its node is running.
 //!
 //! ```text
 //! space    a follower's disk fills up; the leader crashes and restarts; the space returns
 //! repair   each node's state file is corrupted in turn, and no node is restarted
+//! lag      a follower misses large values on every shard, and applies them slowly
 //! ```
 //!
 //! Out of scope: failing writes to the log (`faults.rs`), and the space that deletes reclaim,
@@ -15,14 +16,15 @@ use std::time::Duration;
 
 use aspen_client::{Client, Refusal};
 use aspen_core::ids::ShardId;
-use aspen_store::DiskSpace;
+use aspen_core::placement::ShardRouter;
+use aspen_store::{DiskSpace, sim_cost};
 use madsim::time::{Instant, sleep};
 
 use super::cluster::SimCluster;
 use super::invariants::liveness;
 use super::trace::Trace;
 
-/// The only shard in these scenarios.
+/// The only shard in the first two scenarios.
 const SHARD: ShardId = ShardId::new(0);
 
 /// A disk that is below its reserve, but still fits a snapshot.
@@ -33,6 +35,16 @@ const ALARM_WAIT: Duration = Duration::from_secs(3);
 
 /// Timeout for detecting corruption, and for repairing it.
 const REPAIR_WAIT: Duration = Duration::from_secs(30);
+
+/// The number of values that the follower misses on each shard, and their size.
+const MISSED_VALUES: u64 = 28;
+const MISSED_VALUE_BYTES: usize = 512 << 10;
+
+/// The number of those values that fit in the limit on apply lag plus the leader's window.
+const UNAPPLIED_VALUES_MAX: u64 = 14;
+
+/// The time to apply one entry during the catch-up.
+const SLOW_APPLY: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -78,6 +90,47 @@ pub async fn corrupt_each_replica(cluster: &SimCluster, client: &Client, trace: 
         }
         liveness::check(client, cluster.shards).await;
     }
+}
+
+/// Checks that a follower's log stays close to its apply, and that it leads a shard only once it
+/// has applied what it missed.
+pub async fn catch_up_slowly(cluster: &SimCluster, client: &Client, trace: &Trace) {
+    liveness::check(client, cluster.shards).await;
+    let follower = rand::random_range(1..=cluster.initial_members);
+    trace.event(format_args!("n{follower} crashes"));
+    cluster.crash(follower).await;
+    let router = ShardRouter::new(cluster.shards).expect("a number of shards");
+    for shard in (0..cluster.shards).map(ShardId::new) {
+        let mut keys = (0..).map(|number| format!("lag/{number}"));
+        let key = keys.find(|key| router.shard(key.as_bytes()) == shard).expect("keys never end");
+        for _ in 0..MISSED_VALUES {
+            client.put(&key, vec![1u8; MISSED_VALUE_BYTES]).await.expect("lag: puts succeed");
+        }
+    }
+    sleep(ALARM_WAIT).await;
+    let missed = cluster.replicas(cluster.up()[0]);
+    cluster.restart(follower);
+    sim_cost::set(SLOW_APPLY, Duration::ZERO);
+    let until = Instant::now() + 4 * MISSED_VALUES as u32 * SLOW_APPLY;
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let mut leads = false;
+        for status in cluster.replicas(follower) {
+            let shard = status.shard;
+            let Some(missed) = missed.iter().find(|it| it.shard == shard) else { continue };
+            let unapplied = status.last.get().saturating_sub(status.applied.get());
+            assert!(unapplied <= UNAPPLIED_VALUES_MAX, "lag: {shard} has {unapplied} to apply");
+            if shard != ShardId::SYSTEM && cluster.leader(shard) == Some(follower) {
+                assert!(status.applied >= missed.applied, "lag: {shard} is led before its apply");
+                leads = true;
+            }
+        }
+        if leads {
+            break;
+        }
+        assert!(Instant::now() < until, "lag: n{follower} does not catch up and lead a shard");
+    }
+    sim_cost::set(Duration::ZERO, Duration::ZERO);
 }
 
 /// Reads and deletes the keys with these numbers, and fails to write them again.

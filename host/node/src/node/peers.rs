@@ -42,8 +42,9 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
         PeerMessage::Append(request) | PeerMessage::AppendNext(request) if has_gap(&request) => {
             refuse(PeerError::Malformed { reason: "the entries are not consecutive".into() })
         }
-        PeerMessage::Append(request) => reply_or_stopped(replica?.append(request).await),
-        PeerMessage::AppendNext(request) => reply_or_stopped(replica?.append_next(request).await),
+        PeerMessage::Append(request) => reply(replica?.append(request).await?),
+        PeerMessage::AppendNext(request) => reply(replica?.append_next(request).await?),
+        PeerMessage::Applies { index } => reply(replica?.applies(index).await),
         PeerMessage::ConfirmLeader(vote) => reply(replica?.confirms(vote).await),
         PeerMessage::Vote(request) => {
             reply_or_stopped(voter(replica?, request.last_log_id)?.vote(request).await)

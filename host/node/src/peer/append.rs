@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::{APPEND_WAIT, ROUND_TRIP_MAX};
 use crate::peer::client::{PeerReplica, SendError};
-use crate::peer::message::{AppendReply, PeerMessage};
+use crate::peer::message::{AppendReply, PeerError, PeerMessage};
 use crate::peer::pipeline::{Append, Appended, Follower};
 
 /// Round trips added to [`APPEND_WAIT`]: enough to connect and to retransmit a packet twice.
@@ -155,7 +155,10 @@ impl From<SendError> for RPCError<TypeConfig> {
             // The peer is reachable, so retry immediately.
             SendError::Net {
                 source: NetError::Deadline { .. } | NetError::ConnectionLost { .. },
-            } => RPCError::Network(NetworkError::new(&error)),
+            }
+            | SendError::Peer { source: PeerError::ApplyLag } => {
+                RPCError::Network(NetworkError::new(&error))
+            }
             _ => RPCError::Unreachable(Unreachable::new(&error)),
         }
     }
@@ -175,7 +178,6 @@ mod tests {
     use crate::config::{Timing, raft_config};
     use crate::peer::client::ShardNetwork;
     use crate::peer::membership::{MemberTransport, Membership};
-    use crate::peer::message::PeerError;
     use crate::peer::timing::NetworkTiming;
 
     /// A link to a follower that accepts every heartbeat.

@@ -14,8 +14,8 @@ use snafu::Snafu;
 use tokio::time::timeout;
 
 use crate::limits::{
-    CLOCK_WAIT, DIGEST_WAIT, FRESHNESS_INTERVAL, HEARTBEAT_ROUND_TRIPS, HOST_WAIT, PEER_QUERY_WAIT,
-    PING_WAIT, SNAPSHOT_CHUNK_WAIT,
+    APPEND_WAIT, CLOCK_WAIT, DIGEST_WAIT, FRESHNESS_INTERVAL, HEARTBEAT_ROUND_TRIPS, HOST_WAIT,
+    PEER_QUERY_WAIT, PING_WAIT, SNAPSHOT_CHUNK_WAIT,
 };
 use crate::peer::leader_message::{LeaderReply, LeaderRequest};
 use crate::peer::message::{
@@ -82,6 +82,12 @@ impl PeerReplica {
         let message = PeerMessage::ConfirmLeader(vote);
         let deadline = self.timing().heartbeat();
         self.send(Purpose::Raft, message, deadline).await.unwrap_or(false)
+    }
+
+    /// Returns true if the replica has applied entry `index`, or does so shortly.
+    pub async fn applies(&self, index: u64) -> bool {
+        let wait = self.timing().allow(APPEND_WAIT, HEARTBEAT_ROUND_TRIPS);
+        self.send(Purpose::Raft, PeerMessage::Applies { index }, wait).await.unwrap_or(false)
     }
 
     /// Returns the replica's digests at these indexes, or `None` if it does not respond.

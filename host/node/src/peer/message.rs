@@ -101,6 +101,10 @@ pub enum PeerMessage {
     Dial {
         address: String,
     },
+    /// Waits briefly for the replica to apply this entry. Returns true if it has.
+    Applies {
+        index: u64,
+    },
 }
 
 /// The digests of a replica.
@@ -138,6 +142,8 @@ pub enum PeerError {
     MissingEntries,
     #[snafu(display("the sender is not a node of this cluster"))]
     NotMember,
+    #[snafu(display("the replica must apply its entries before it accepts more"))]
+    ApplyLag,
 }
 
 /// Where a replica finds the component's bytes.

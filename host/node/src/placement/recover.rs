@@ -14,8 +14,9 @@ use std::sync::{Arc, Weak};
 
 use aspen_core::ids::ShardId;
 use aspen_net::PeerAddr;
-use aspen_store::{LogId, Snapshot, Snapshots, StoreError};
+use aspen_store::{LogId, Runtime, Snapshot, Snapshots, StoreError};
 use futures::stream::{self, StreamExt};
+use openraft::async_runtime::AsyncRuntime;
 use snafu::{IntoError, ResultExt, Snafu, ensure};
 
 use crate::error::NodeError;
@@ -40,6 +41,9 @@ enum RecoverError {
     /// This node's disk failed.
     #[snafu(display("{source}"))]
     Store { source: StoreError },
+    /// A file operation panicked.
+    #[snafu(display("{source}"))]
+    Panicked { source: std::io::Error },
     /// The replica failed to start from the snapshot.
     #[snafu(display("{source}"))]
     Open { source: NodeError },
@@ -107,8 +111,11 @@ async fn recover_from(
     purged: LogId,
 ) -> Result<(), RecoverError> {
     let opener = node.opener();
-    let snapshots = Snapshots::open(&opener.dir(shard)).context(StoreSnafu)?;
-    fetch(&snapshots, &opener.net(shard).peer(address), purged.index).await?;
+    let dir = opener.dir(shard);
+    let snapshots = Arc::new(blocking(move || Snapshots::open(&dir)).await?);
+    let snapshot = fetch(&snapshots, &opener.net(shard).peer(address), purged.index).await?;
+    let adopting = snapshots.clone();
+    blocking(move || adopting.adopt(snapshot).map(drop)).await?;
     let _guard = node.changing(shard).lock().await;
     if node.waiting(shard).is_none() {
         return Ok(());
@@ -120,7 +127,7 @@ async fn recover_from(
             Ok(())
         }
         Err(source) => {
-            snapshots.discard().context(StoreSnafu)?;
+            blocking(move || snapshots.discard()).await?;
             Err(OpenSnafu.into_error(source))
         }
     }
@@ -131,7 +138,7 @@ async fn fetch(
     snapshots: &Snapshots,
     from: &PeerReplica,
     at_least: u64,
-) -> Result<(), RecoverError> {
+) -> Result<Snapshot, RecoverError> {
     let ask = |checksum, offset| async move {
         let part = from.snapshot_part(SnapshotPartRequest { at_least, checksum, offset }).await;
         part.context(SendSnafu)?.ok_or(RecoverError::NotYet { at_least })
@@ -157,5 +164,12 @@ async fn fetch(
         data = next.data;
     }
     let file = receiver.finish().await.context(StoreSnafu)?;
-    snapshots.adopt(Snapshot { meta, snapshot: file }).map(drop).context(StoreSnafu)
+    Ok(Snapshot { meta, snapshot: file })
+}
+
+/// Runs file operations off the network threads.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, RecoverError> {
+    Runtime::spawn_blocking(work).await.context(PanickedSnafu)?.context(StoreSnafu)
 }

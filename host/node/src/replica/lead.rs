@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, NodeId};
 use aspen_store::{Proposal, TypeConfig};
@@ -16,7 +17,9 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{LogIdOptionExt, RaftMetrics};
 
-use crate::limits::{BALANCING_LAG_MAX, OPERATION_ROUND_TRIPS, REQUEST_ROUND_TRIPS};
+use crate::limits::{
+    APPLY_LAG_WAIT, BALANCING_LAG_MAX, OPERATION_ROUND_TRIPS, REQUEST_ROUND_TRIPS,
+};
 use crate::replica::parts::Replica;
 
 impl Replica {
@@ -88,13 +91,26 @@ impl Replica {
 
     /// Returns true if `to` receives the current log within an election timeout, which is how long
     /// it would have during a transfer. A lag of a few entries can take longer if they are large.
+    /// It must also keep up with this replica's apply, or requests would wait for it as leader.
     pub async fn can_take_over(&self, to: NodeId) -> bool {
+        let Some((address, _)) = self.members().remove(&to) else { return false };
+        if !is_injected(Bug::TransferBeforeApply)
+            && !self.net.peer(&address).applies(self.reader.applied()).await
+        {
+            return false;
+        }
         let last = self.raft.metrics().borrow_watched().last_log_index;
         let has_log = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.replication.as_ref().and_then(|all| *all.get(&to.get())?).index() >= last
         };
         let limit = Some(self.net.timing.election());
         self.raft.wait(limit).metrics(has_log, "successor caught up").await.is_ok()
+    }
+
+    /// Returns true if this replica applies entry `index` within [`APPLY_LAG_WAIT`].
+    pub async fn applies(&self, index: u64) -> bool {
+        let wait = self.raft.wait(Some(APPLY_LAG_WAIT));
+        wait.applied_index_at_least(Some(index), "leadership offered").await.is_ok()
     }
 
     /// Transfers leadership to voter `to`. Returns true if it takes over within `limit` plus the

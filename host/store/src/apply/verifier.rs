@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 use crate::buffer::BufferedState;
 use crate::error::chain;
 use crate::replica::{Shared, VerificationTask};
-use crate::runtime::{Pool, Worker};
+use crate::runtime::{Pool, Worker, using_disk};
 use crate::state::{ResidentStore, read_changes, to_io_error};
 
 /// A worker that hashes states one at a time. Started on first use.
@@ -76,7 +76,8 @@ async fn work(shared: Arc<Shared>, mut woken: mpsc::Receiver<()>) {
         while let Some((index, task)) = shared.verifications.next() {
             // `verify` releases the state before the result is published, because the client may
             // close the state as soon as it sees the result.
-            let Some(result) = verify(task, &shared, index).transpose() else { continue };
+            let result = using_disk(true, || verify(task, &shared, index));
+            let Some(result) = result.transpose() else { continue };
             let result = result.unwrap_or_else(|fault| {
                 let reason = format!("verifying: {}", chain(&fault));
                 shared.fail(&to_io_error("verifying: ", &fault));

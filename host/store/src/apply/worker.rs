@@ -119,12 +119,11 @@ impl ApplyWorker {
                 while self.flusher.is_running() {
                     self.wait_for_flush().await;
                 }
-                (
-                    self.guarded(|worker| {
-                        worker.install(snapshot).map_err(|it| to_io_error("", &it))
-                    }),
-                    done,
-                )
+                // Copying a whole state is slow on any disk.
+                let installed = self.guarded(|worker| {
+                    using_disk(true, || worker.install(snapshot)).map_err(|it| to_io_error("", &it))
+                });
+                (installed, done)
             }
         };
         // The requester may have shut down in the meantime.

@@ -17,6 +17,8 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use aspen_core::bug::{Bug, is_injected};
@@ -78,6 +80,9 @@ pub struct Segment {
     pub number: u64,
     /// The expected owner, until the file has been verified.
     unverified: Mutex<Option<Identity>>,
+    /// Set once the cleaner has been asked to verify the file, and once it has tried.
+    is_queued: AtomicBool,
+    is_examined: AtomicBool,
     /// The open database, or `None` if the file is not open for writing.
     db: RwLock<Option<Database>>,
     /// Once this is set, the file is deleted after its last reader has finished.
@@ -87,15 +92,22 @@ pub struct Segment {
 /// Slow file operations, which run in the background. Each operation occurs once per segment.
 pub enum Cleanup {
     Seal(Arc<Segment>),
+    Verify(Arc<Segment>),
     Remove(String),
 }
 
 impl Segment {
     pub fn new(directory: &Arc<dyn LogDirectory>, number: u64, db: Option<Database>) -> Arc<Self> {
-        let directory = directory.clone();
-        let name = segment_name(number);
-        let (unverified, obsolete) = (Mutex::new(None), OnceLock::new());
-        Arc::new(Self { directory, name, number, unverified, db: RwLock::new(db), obsolete })
+        Arc::new(Self {
+            directory: directory.clone(),
+            name: segment_name(number),
+            number,
+            unverified: Mutex::new(None),
+            is_queued: AtomicBool::new(false),
+            is_examined: AtomicBool::new(true),
+            db: RwLock::new(db),
+            obsolete: OnceLock::new(),
+        })
     }
 
     /// Returns a segment other than the last, without reading its file.
@@ -106,7 +118,25 @@ impl Segment {
     ) -> Arc<Self> {
         let segment = Self::new(directory, number, None);
         *segment.unverified.lock() = Some(owner);
+        segment.is_examined.store(false, Relaxed);
         segment
+    }
+
+    /// Returns false if a read would first have to verify the whole file, and asks the cleaner to
+    /// do so. Never blocks.
+    pub fn prepare(self: &Arc<Self>, cleaner: &mpsc::UnboundedSender<Cleanup>) -> bool {
+        let is_examined = self.is_examined.load(Relaxed);
+        if !is_examined && !self.is_queued.swap(true, Relaxed) {
+            // The cleaner stops only after the writer.
+            let _ = cleaner.send(Cleanup::Verify(self.clone()));
+        }
+        is_examined
+    }
+
+    /// Verifies the file for [`Self::prepare`]. The next read reports any error.
+    pub fn examine(&self) {
+        let _: Result<bool, StoreError> = self.verify_once();
+        self.is_examined.store(true, Relaxed);
     }
 
     pub fn is_verified(&self) -> bool {

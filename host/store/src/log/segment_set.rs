@@ -102,6 +102,11 @@ impl SegmentSet {
         Ok(())
     }
 
+    /// Returns the segment to rewrite next, once a step no longer has to wait for its verification.
+    pub fn rewritable(&self) -> Option<u64> {
+        self.sparse.filter(|number| self.sealed[number].0.prepare(&self.cleaner))
+    }
+
     /// Moves about `budget` bytes of entries from the sealed segment `number` to the active one.
     pub fn rewrite(&mut self, number: u64, mut budget: u64) -> Result<(), StoreError> {
         let mut entries = vec![];

@@ -110,7 +110,7 @@ impl LogWriter {
         if self.segments.sparse.is_none() {
             return receive.await > 0;
         }
-        while !self.throttle.is_granted(self.reservation) {
+        while self.segments.rewritable().is_none() || !self.throttle.is_granted(self.reservation) {
             if let Some(received) = worker_timeout(THROTTLE_TICK, receive.as_mut()).await {
                 return received > 0;
             }
@@ -121,7 +121,7 @@ impl LogWriter {
     /// Performs a rewrite step and a segment rollover, if they are due. A step moves at least as
     /// many bytes as were just appended, so that rewriting keeps up with any write rate.
     fn maintain(&mut self, appended: u64) -> Result<(), StoreError> {
-        if let Some(sparse) = self.segments.sparse
+        if let Some(sparse) = self.segments.rewritable()
             && self.throttle.is_granted(self.reservation)
         {
             let bytes = appended.max(LOG_REWRITE_BYTES);
@@ -249,6 +249,7 @@ pub async fn clean(
     while let Some(task) = tasks.recv().await {
         match task {
             Cleanup::Seal(segment) => drop(guarded(&failure, || segment.seal())),
+            Cleanup::Verify(segment) => segment.examine(),
             // Files are deleted even after the log has failed, because deletion frees space. A file
             // that remains, or that reappears after a power failure, is deleted at the next
             // startup.

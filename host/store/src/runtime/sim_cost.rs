@@ -3,8 +3,8 @@
 //!
 //! Each replica's apply worker models one core and applies entries serially at the configured cost.
 //! A node's log writer pays a cost for each entry in a commit, from any shard, plus the commit
-//! latency ([`crate::Log::slow_down`]). Costs are zero except in scalability measurements. The
-//! setting is process-wide, so simulation runs must not overlap.
+//! latency ([`crate::Log::slow_down`]). Costs are zero unless a scenario or a measurement sets
+//! them. The setting is process-wide, so simulation runs must not overlap.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -7,9 +7,11 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use openraft::async_runtime::AsyncRuntime;
 use snafu::{ResultExt, ensure};
+use tokio::sync::Mutex;
 
 use super::checksum::Checksum;
 use super::file::SnapshotFile;
@@ -23,12 +25,23 @@ use crate::space::DiskSpace;
 #[derive(Debug)]
 pub struct SnapshotReceiver {
     path: PathBuf,
-    file: Option<File>,
     bytes: u64,
     checksum: [u8; 32],
     received: u64,
-    synced: u64,
+    /// Chunks that have been accepted but not yet written.
+    unwritten: Vec<u8>,
+    /// The lock keeps writes in order, even if a caller stops waiting for one.
+    output: Arc<Mutex<Output>>,
+    is_finished: bool,
+}
+
+/// The part of a receiver that a blocking task uses.
+#[derive(Debug)]
+struct Output {
+    path: PathBuf,
+    file: File,
     hash: Checksum,
+    unsynced: u64,
 }
 
 impl SnapshotReceiver {
@@ -41,8 +54,17 @@ impl SnapshotReceiver {
             return Err(full).context(FileSnafu { what: "creating", path: &path });
         }
         let file = File::create(&path).context(FileSnafu { what: "creating", path: &path })?;
-        let hash = Checksum::default();
-        Ok(Self { path, file: Some(file), bytes, checksum, received: 0, synced: 0, hash })
+        let output = Output { path: path.clone(), file, hash: Checksum::default(), unsynced: 0 };
+        let output = Arc::new(Mutex::new(output));
+        Ok(Self {
+            path,
+            bytes,
+            checksum,
+            received: 0,
+            unwritten: vec![],
+            output,
+            is_finished: false,
+        })
     }
 
     /// Returns the number of bytes received so far, which is also the offset of the next chunk.
@@ -60,8 +82,9 @@ impl SnapshotReceiver {
         (self.bytes, self.checksum) == (bytes, checksum)
     }
 
-    /// Appends the next chunk. Duplicate chunks, which are sent when a reply is lost, are ignored.
-    /// If a chunk leaves a gap or exceeds the announced length, the transfer must restart.
+    /// Accepts the next chunk, and holds it until [`Self::settle`]. Duplicate chunks, which are
+    /// sent when a reply is lost, are ignored. If a chunk leaves a gap or exceeds the announced
+    /// length, the transfer must restart.
     pub fn write(&mut self, offset: u64, chunk: &[u8]) -> Result<(), StoreError> {
         if offset.saturating_add(chunk.len() as u64) <= self.received {
             return Ok(());
@@ -72,43 +95,68 @@ impl SnapshotReceiver {
         let received = self.received + chunk.len() as u64;
         let what = "file is longer than expected";
         ensure!(received <= self.bytes, SnapshotCorruptSnafu { path, what });
-        if let Some(file) = &mut self.file {
-            file.write_all(chunk).context(FileSnafu { what: "writing", path })?;
-        }
-        self.hash.update(chunk);
+        self.unwritten.extend_from_slice(chunk);
         self.received = received;
         Ok(())
     }
 
-    /// Waits until almost all received bytes are on disk. This avoids writing the whole file in one
-    /// burst at the end.
+    /// Writes the accepted chunks, and waits until almost all of the file is on disk. This avoids
+    /// syncing the whole file in one burst at the end.
     pub async fn settle(&mut self) -> Result<(), StoreError> {
-        if self.received - self.synced >= UNSYNCED_BYTES_MAX {
-            self.sync().await?;
-            self.synced = self.received;
-        }
-        Ok(())
-    }
-
-    async fn sync(&self) -> Result<(), StoreError> {
-        let path = self.path.clone();
-        let synced = Runtime::spawn_blocking(move || files::sync(&path)).await;
-        synced.context(FileSnafu { what: "syncing", path: &self.path })?
+        self.store(|output| {
+            if output.unsynced >= UNSYNCED_BYTES_MAX {
+                output.sync()?;
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Syncs and returns the file if it matches the announced length and checksum. Otherwise
     /// deletes it.
     pub async fn finish(mut self) -> Result<SnapshotFile, StoreError> {
-        let path = self.path.clone();
         let what = "file is shorter than expected";
-        ensure!(self.received == self.bytes, SnapshotCorruptSnafu { path, what });
-        let found = std::mem::take(&mut self.hash).finish();
-        let what = "checksum mismatch";
-        ensure!(found == self.checksum, SnapshotCorruptSnafu { path, what });
-        self.sync().await?;
-        let file = SnapshotFile::open(&path, self.bytes, self.checksum, vec![])?;
-        self.file = None;
+        ensure!(self.received == self.bytes, SnapshotCorruptSnafu { path: &self.path, what });
+        let Self { bytes, checksum, .. } = self;
+        let file = self.store(move |output| {
+            let found = std::mem::take(&mut output.hash).finish();
+            let what = "checksum mismatch";
+            ensure!(found == checksum, SnapshotCorruptSnafu { path: &output.path, what });
+            output.sync()?;
+            SnapshotFile::open(&output.path, bytes, checksum, vec![])
+        });
+        let file = file.await?;
+        self.is_finished = true;
         Ok(file)
+    }
+
+    /// Writes the accepted chunks and then runs `then`, both off the network threads.
+    async fn store<T: Send + 'static>(
+        &mut self,
+        then: impl FnOnce(&mut Output) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let mut output = self.output.clone().lock_owned().await;
+        let chunks = std::mem::take(&mut self.unwritten);
+        let stored = Runtime::spawn_blocking(move || {
+            output.write(&chunks)?;
+            then(&mut output)
+        });
+        stored.await.context(FileSnafu { what: "writing", path: &self.path })?
+    }
+}
+
+impl Output {
+    fn write(&mut self, chunks: &[u8]) -> Result<(), StoreError> {
+        self.file.write_all(chunks).context(FileSnafu { what: "writing", path: &self.path })?;
+        // Only written bytes are hashed, so an error that nobody awaits still fails the transfer.
+        self.hash.update(chunks);
+        self.unsynced += chunks.len() as u64;
+        Ok(())
+    }
+
+    fn sync(&mut self) -> Result<(), StoreError> {
+        self.unsynced = 0;
+        files::sync(&self.path)
     }
 }
 
@@ -116,7 +164,7 @@ impl Drop for SnapshotReceiver {
     fn drop(&mut self) {
         // Once `finish` has been called, its caller owns the file. If deletion fails here, the file
         // is deleted at the next startup.
-        if self.file.take().is_some() {
+        if !self.is_finished {
             let _: Result<(), StoreError> = files::remove(&self.path);
         }
     }

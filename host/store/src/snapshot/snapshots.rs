@@ -36,6 +36,9 @@ use crate::types::{LogId, SnapshotMeta};
 pub struct Snapshots {
     dir: PathBuf,
     pins: SegmentPins,
+    /// Held while the manifest changes.
+    changing: Mutex<()>,
+    /// Network threads take this lock, so it is never held during file operations.
     inner: Mutex<Inner>,
 }
 
@@ -68,7 +71,8 @@ impl Snapshots {
         if let Some(current) = &current {
             pins.add(&current.snapshot.pin);
         }
-        Ok(Self { dir: dir.to_path_buf(), pins, inner: Mutex::new(Inner { current, next_file }) })
+        let inner = Mutex::new(Inner { current, next_file });
+        Ok(Self { dir: dir.to_path_buf(), pins, changing: Mutex::default(), inner })
     }
 
     /// Returns the segments needed by snapshots that are current, being built or being sent.
@@ -88,6 +92,7 @@ impl Snapshots {
 
     /// Discards the current snapshot after it was found to be corrupt.
     pub fn discard(&self) -> Result<(), StoreError> {
+        let _changing = self.changing.lock();
         let corrupt = self.inner.lock().current.take();
         files::remove(&self.dir.join(NAME))?;
         corrupt.map_or(Ok(()), |snapshot| files::remove(&snapshot.snapshot.path))
@@ -124,14 +129,14 @@ impl Snapshots {
     pub fn adopt(&self, snapshot: Snapshot) -> Result<Snapshot, StoreError> {
         let Snapshot { meta, snapshot: file } = snapshot;
         let target = self.fresh("snapshot");
-        let mut inner = self.inner.lock();
-        let same = |current: &&Snapshot| current.snapshot.path == file.path;
-        let newer = |current: &&Snapshot| current.meta.last_log_id > meta.last_log_id;
-        if let Some(current) = inner.current.as_ref().filter(|c| same(c) || newer(c)) {
+        let changing = self.changing.lock();
+        let same = |current: &Snapshot| current.snapshot.path == file.path;
+        let newer = |current: &Snapshot| current.meta.last_log_id > meta.last_log_id;
+        if let Some(current) = self.current().filter(|c| same(c) || newer(c)) {
             if current.snapshot.path != file.path && self.owns(&file.path) {
                 files::remove(&file.path)?;
             }
-            return Ok(current.clone());
+            return Ok(current);
         }
         let file = if self.owns(&file.path) {
             files::publish(&file.path, &target)?;
@@ -143,9 +148,9 @@ impl Snapshots {
         };
         let fresh = Snapshot { meta, snapshot: file };
         manifest::write(&self.dir, &fresh)?;
-        let replaced = inner.current.replace(fresh.clone());
+        let replaced = self.inner.lock().current.replace(fresh.clone());
         // Release the lock first, because deleting a large file is slow.
-        drop(inner);
+        drop(changing);
         if let Some(replaced) = replaced {
             files::remove(&replaced.snapshot.path)?;
         }
