@@ -12,8 +12,8 @@ export MALLOC_CONF ?= thp:always,metadata_thp:always
 export ASPEN_CACHE_DIR ?= $(CURDIR)/target/cache
 
 # `CHECK=1` runs Clippy and rustdoc during compilation, which is faster than `make check` in a
-# clean clone.
-FLAGS = --locked $(if $(CHECK),--config "build.rustc-workspace-wrapper='.ci/checked'") $(FEATURES)
+# clean clone. It also optimizes the server's crates, for a run of all tests.
+FLAGS = --locked $(if $(CHECK),--config .cargo/ci.toml) $(FEATURES)
 BUILD = $(if $(filter dist,$(PROFILE)),release/build,$(CARGO) build $(FLAGS) --profile $(PROFILE) --workspace)
 
 # cargo-nextest runs test binaries in parallel; `cargo test` runs them one at a time.

@@ -132,7 +132,9 @@ fn storage_fuzz_snapshot_transfer_is_atomic() {
         let one = |harms: Vec<Fault>| {
             let mut harmed = whole.clone();
             harms.iter().for_each(|harm| harm.apply(&mut harmed));
-            match futures::executor::block_on(receive(&reader, &harmed)) {
+            // The enclosing task cannot yield here, so tokio would never renew its budget.
+            let received = tokio::task::unconstrained(receive(&reader, &harmed));
+            match futures::executor::block_on(received) {
                 Ok(file) => {
                     prop_assert_eq!(&fs::read(&file.path).unwrap(), &content);
                     fs::remove_file(&file.path).unwrap();
