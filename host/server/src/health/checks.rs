@@ -137,11 +137,15 @@ fn replica_failed(diagnosis: &Diagnosis<'_>) -> Vec<String> {
 
 fn disk_space(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let line = |node: NodeId, SpaceStatus { free, reserve, is_alarmed, .. }: SpaceStatus| {
-        let effect = if is_alarmed { "are refused" } else { "will soon be refused" };
+        let effect = if is_alarmed {
+            "are refused until it is clearly above the reserve"
+        } else {
+            "will be refused below the reserve"
+        };
         (is_alarmed || free < LOW_SPACE_FACTOR * reserve).then(|| {
             format!(
-                "{node} has {} MiB of free disk space and needs well over {} MiB, so writes that \
-                 add data {effect}: free up disk space on {node}, or reduce \
+                "{node} has {} MiB of free disk space and a reserve of {} MiB; writes that add \
+                 data {effect}: free up disk space on {node}, or reduce \
                  `aspen cluster retention` and then delete data",
                 free >> 20,
                 reserve >> 20
