@@ -29,6 +29,9 @@ use crate::peer::pipeline::{Append, Appended, Follower};
 /// Round trips added to [`APPEND_WAIT`]: enough to connect and to retransmit a packet twice.
 const APPEND_ROUND_TRIPS: u32 = 8;
 
+/// A timer that is late by more than its duration divided by this indicates a process pause.
+const PAUSE_DIVISOR: u32 = 4;
+
 /// Raft's metrics. They are set after construction, because the network must be created before the
 /// Raft instance.
 pub type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>;
@@ -131,22 +134,33 @@ async fn heartbeat(
 ) -> Result<AppendReply, RPCError<TypeConfig>> {
     let limit = replica.timing().heartbeat();
     let deadline = limit.max(ROUND_TRIP_MAX);
+    let due = Instant::now() + limit;
+    let peer = replica.clone();
     let mut sent = Box::pin(async move {
         // A dial lasts until a restarting follower is back, so it does not measure the link.
-        replica.connect(Purpose::Raft, deadline).await?;
+        peer.connect(Purpose::Raft, deadline).await?;
         let started = Instant::now();
-        let response = replica.send(Purpose::Raft, message, deadline).await?;
-        if started.elapsed() > limit && !is_injected(Bug::IgnoreLateHeartbeat) {
-            replica.timing().record_late_heartbeat(started.elapsed());
-        }
-        Ok(response)
+        let response = peer.send(Purpose::Raft, message, deadline).await?;
+        Ok::<(AppendReply, Duration), SendError>((response, started.elapsed()))
     });
     // Raft sends the next heartbeat only when this one has returned, so waiting here for a lost
     // message would cause an election.
-    timeout(limit, &mut sent).await.unwrap_or_else(|elapsed| {
-        aspen_store::spawn(sent);
-        Err(NetworkError::new(&elapsed).into())
-    })
+    let elapsed = match timeout(limit, &mut sent).await {
+        Ok(finished) => return Ok(finished?.0),
+        Err(elapsed) => elapsed,
+    };
+    // If the timer is late as well, this process was paused, which says nothing about the link.
+    let was_paused = due.elapsed() > limit / PAUSE_DIVISOR;
+    aspen_store::spawn(async move {
+        if let Ok((_, took)) = sent.await
+            && took > limit
+            && !was_paused
+            && !is_injected(Bug::IgnoreLateHeartbeat)
+        {
+            replica.timing().record_late_heartbeat(took);
+        }
+    });
+    Err(NetworkError::new(&elapsed).into())
 }
 
 impl From<SendError> for RPCError<TypeConfig> {
@@ -214,8 +228,13 @@ mod tests {
         }
     }
 
-    /// Sends one heartbeat, and returns the round-trip time that the timeouts then allow for.
-    async fn allowed_after_heartbeat(dial: Duration, round_trip: Duration) -> Duration {
+    /// Sends one heartbeat, and returns the round-trip time that the timeouts then allow for. The
+    /// process is frozen for `pause` once it has sent the heartbeat.
+    async fn allowed_after_heartbeat(
+        dial: Duration,
+        round_trip: Duration,
+        pause: Duration,
+    ) -> Duration {
         let wire = Arc::new(SlowLink { established: Instant::now() + dial, round_trip });
         let address = wire.local();
         let membership = Arc::new(Membership::new(&Identity::new(1, NodeId::new(1), 1, address)));
@@ -225,17 +244,19 @@ mod tests {
             shard: ShardId::SYSTEM,
             timing: Arc::new(NetworkTiming::new(&raft_config(&Timing::default(), 1, 1).unwrap())),
         };
-        let response = heartbeat(network.peer(&address.to_string()), PeerMessage::Ping).await;
+        let sent = heartbeat(network.peer(&address.to_string()), PeerMessage::Ping);
+        let (response, ()) = futures::future::join(sent, tokio::time::advance(pause)).await;
         assert!(response.is_err(), "a late heartbeat does not delay the next one");
         sleep(dial + round_trip).await;
         network.timing.round_trip()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_response_extends_the_timeouts_but_slow_dial_does_not() {
+    async fn slow_response_extends_the_timeouts_but_slow_dial_or_pause_does_not() {
         let ms = Duration::from_millis;
-        assert_eq!(allowed_after_heartbeat(ms(0), ms(300)).await, ms(300));
-        assert_eq!(allowed_after_heartbeat(ms(900), ms(1)).await, ms(0));
-        assert_eq!(allowed_after_heartbeat(ms(600), ms(300)).await, ms(300));
+        assert_eq!(allowed_after_heartbeat(ms(0), ms(300), ms(0)).await, ms(300));
+        assert_eq!(allowed_after_heartbeat(ms(900), ms(1), ms(0)).await, ms(0));
+        assert_eq!(allowed_after_heartbeat(ms(600), ms(300), ms(0)).await, ms(300));
+        assert_eq!(allowed_after_heartbeat(ms(0), ms(901), ms(900)).await, ms(0));
     }
 }
