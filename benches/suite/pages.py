@@ -30,7 +30,8 @@ def generate(output):
     yield section("docs/performance.md", performance(peers) if peers else [])
     yield section("docs/operations/sizing.md", sizing(scale) if scale else [])
     yield section("docs/storage.md", storage(disk) if disk else [])
-    yield section("docs/soak.md", soak(saved("soak")) if saved("soak") else [])
+    unpublished = ["No results have been published yet."]
+    yield section("docs/soak.md", soak(saved("soak")) if saved("soak") else unpublished)
     yield section("docs/tpcc.md", orders(tpcc) if tpcc else [])
     yield section("docs/transfers.md", transfers(bank) if bank else [])
     if peers:
