@@ -67,10 +67,12 @@ golden: guest-toolchain
 setup:
 	@$(call timed,setup,.ci/setup $(if $(DRY_RUN),--dry-run))
 
-##   test-system  test disk and network faults, other languages, packages and the manual's commands
+##   test-system  test disk and network faults, other languages, packages and the manual's commands;
+##                PARTITION=2/3 runs the second third of the tests
 test-system: system-tools guest-toolchain
 	@$(call timed,test-system: build,$(CARGO) build $(FLAGS) --workspace --bins --tests)
-	@$(call timed,test-system: run,.ci/tool cargo-nextest nextest run $(FLAGS) --workspace --profile system)
+	@$(call timed,test-system: run,.ci/tool cargo-nextest nextest run $(FLAGS) --workspace --profile system \
+	  $(if $(PARTITION),--partition count:$(PARTITION)))
 
 system-tools:
 	@.ci/setup --check
