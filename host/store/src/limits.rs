@@ -65,7 +65,8 @@ pub const LOG_CACHE_PERCENT: u64 = 4;
 /// Resident memory, as a percentage of the budget, above which all shares shrink.
 pub const MEMORY_HIGH_PERCENT: u64 = 90;
 
-/// Resident memory, as a percentage of the budget, below which the shares grow back.
+/// Resident memory, as a percentage of the budget, below which the shares grow back. Above it, the
+/// allocator returns its unused memory to the operating system.
 pub const MEMORY_LOW_PERCENT: u64 = 75;
 
 /// The percentage of its normal size below which no share shrinks.
@@ -192,6 +193,9 @@ pub const LOG_CHUNK_ENTRIES_MAX: usize = 512;
 /// Maximum number of bytes returned by one log read. Bounds memory use while a replica works
 /// through a large backlog.
 pub const LOG_CHUNK_BYTES_MAX: usize = 4 << 20;
+
+/// A log read is also limited to the size of the replica's log cache, but not to less than this.
+pub const LOG_CHUNK_BYTES_MIN: usize = 64 << 10;
 
 /// Number of bytes appended to a log between samples of its size. This determines how precisely log
 /// size limits are enforced. A 1 GiB log needs 16,384 samples of 16 bytes each.

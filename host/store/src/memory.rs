@@ -15,10 +15,11 @@ use rusqlite::Connection;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::limits::{
-    IDLE_CONNECTIONS_MAX, LOG_CACHE_BYTES_MAX, LOG_CACHE_PERCENT, LONG_READS_MAX,
-    MEMORY_BYTES_DEFAULT, MEMORY_HIGH_PERCENT, MEMORY_LOW_PERCENT, MEMTABLE_BUDGET_BYTES_MAX,
-    MEMTABLE_BYTES_MIN, MEMTABLE_PERCENT, PAGE_CACHE_BYTES_MAX, PAGE_CACHE_BYTES_MIN,
-    PAGE_CACHE_PERCENT, READER_PAGE_CACHE_BYTES_MAX, RECORD_CACHE_PERCENT, SHARE_PERCENT_MIN,
+    IDLE_CONNECTIONS_MAX, LOG_CACHE_BYTES_MAX, LOG_CACHE_PERCENT, LOG_CHUNK_BYTES_MAX,
+    LOG_CHUNK_BYTES_MIN, LONG_READS_MAX, MEMORY_BYTES_DEFAULT, MEMORY_HIGH_PERCENT,
+    MEMORY_LOW_PERCENT, MEMTABLE_BUDGET_BYTES_MAX, MEMTABLE_BYTES_MIN, MEMTABLE_PERCENT,
+    PAGE_CACHE_BYTES_MAX, PAGE_CACHE_BYTES_MIN, PAGE_CACHE_PERCENT, READER_PAGE_CACHE_BYTES_MAX,
+    RECORD_CACHE_PERCENT, SHARE_PERCENT_MIN,
 };
 use crate::memtable::RecordCache;
 
@@ -82,6 +83,11 @@ impl MemoryBudget {
         }
     }
 
+    /// Returns true if the resident memory is too high for the shares to grow.
+    pub fn is_under_pressure(&self) -> bool {
+        self.resident().is_some_and(|bytes| bytes >= self.0.total / 100 * MEMORY_LOW_PERCENT)
+    }
+
     /// Returns the resident memory that was last observed, in bytes.
     pub fn resident(&self) -> Option<u64> {
         Some(self.0.resident.load(Relaxed)).filter(|bytes| *bytes > 0)
@@ -131,6 +137,11 @@ impl MemoryBudget {
 
     pub(crate) fn log_cache_limit(&self) -> usize {
         LOG_CACHE_BYTES_MAX.min((self.share(LOG_CACHE_PERCENT) / self.replicas()) as usize)
+    }
+
+    /// Returns the size of one read of a replica's log. All replicas may be catching up at once.
+    pub(crate) fn log_chunk_limit(&self) -> usize {
+        self.log_cache_limit().clamp(LOG_CHUNK_BYTES_MIN, LOG_CHUNK_BYTES_MAX)
     }
 
     /// Takes the most recently used connection to a file.
@@ -201,6 +212,7 @@ mod tests {
             let _shares = Vec::from_iter((0..shards).map(|_| memory.add_replica()));
             let percent = 100 * allotted(&memory) / memory.total();
             assert!((50..=70).contains(&percent), "{shards} shards: {percent}%");
+            assert!(shards * memory.log_chunk_limit() <= 16 << 20, "{shards} shards");
         }
     }
 
@@ -209,8 +221,8 @@ mod tests {
         let memory = MemoryBudget::default();
         let normal = allotted(&memory);
         (0..30).for_each(|_| memory.observe(memory.total()));
-        assert!(allotted(&memory) < normal / 5);
+        assert!(allotted(&memory) < normal / 5 && memory.is_under_pressure());
         (0..100).for_each(|_| memory.observe(memory.total() / 2));
-        assert!(allotted(&memory).abs_diff(normal) < 1 << 20);
+        assert!(allotted(&memory).abs_diff(normal) < 1 << 20 && !memory.is_under_pressure());
     }
 }

@@ -44,10 +44,16 @@ pub async fn report_resident(node: &ShardedRaftNode) {
     let mut system = System::new().ok();
     loop {
         if let Some(process) = system.as_mut().and_then(this_process) {
-            node.observe_memory(process.memory());
+            node.observe_memory(process.memory(), release_unused);
         }
         tokio_real::time::sleep(SAMPLE_INTERVAL).await;
     }
+}
+
+/// mimalloc keeps pages of every size class for each thread, up to about 8 MiB, even after another
+/// thread has freed their contents. Only the thread itself can release them.
+fn release_unused() {
+    mimalloc::collect(true);
 }
 
 /// Leaves half of the memory to the operating system's page cache and to compiler processes.

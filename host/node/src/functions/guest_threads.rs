@@ -68,6 +68,12 @@ impl GuestThreads {
         Slot { threads: self, permits: permits.into() }
     }
 
+    /// Makes each idle thread call `task`.
+    pub fn broadcast(&self, task: fn()) {
+        // A thread has exited only if it panicked.
+        self.idle.lock().iter().for_each(|thread| drop(thread.send(Box::new(task))));
+    }
+
     fn share_of(&self, owner: Owner) -> Arc<Semaphore> {
         let mut tenants = self.tenants.lock();
         tenants.retain(|_, share| share.strong_count() > 0);

@@ -59,6 +59,12 @@ impl FunctionRunner {
             group_threads: GuestThreads::new(GROUP_THREADS),
         }
     }
+
+    /// Makes each idle guest thread call `task`.
+    pub fn broadcast(&self, task: fn()) {
+        self.call_threads.broadcast(task);
+        self.group_threads.broadcast(task);
+    }
 }
 
 /// The measurements of one run on a background thread.

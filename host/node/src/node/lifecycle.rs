@@ -177,8 +177,16 @@ impl ShardedRaftNode {
 
     /// Reports the process's resident memory, so that caches and memtables shrink when it nears the
     /// budget. Call this several times per second, and only if the node has its own process.
-    pub fn observe_memory(&self, resident_bytes: u64) {
-        self.local().opener().memory.observe(resident_bytes);
+    ///
+    /// Near the budget, each pooled thread also calls `release`, which should return the memory
+    /// that the allocator keeps for that thread to the operating system.
+    pub fn observe_memory(&self, resident_bytes: u64, release: fn()) {
+        let memory = &self.local().opener().memory;
+        memory.observe(resident_bytes);
+        if memory.is_under_pressure() {
+            aspen_store::Pool::broadcast(release);
+            self.features.runner.broadcast(release);
+        }
     }
 
     /// Logs requests that take `limit` or longer, except watches, to `aspen_node::slow` at level

@@ -18,6 +18,7 @@ use super::segment::Segment;
 use super::shard_log::ShardLog;
 use super::tail::cost;
 use crate::limits::{LOG_CHUNK_BYTES_MAX, LOG_CHUNK_ENTRIES_MAX};
+use crate::memory::MemoryBudget;
 use crate::runtime::on_reader;
 use crate::types::{RaftEntry, TypeConfig, Vote};
 
@@ -47,7 +48,7 @@ impl RaftLogReader<TypeConfig> for ShardLog {
         start: u64,
         end: u64,
     ) -> io::Result<Vec<RaftEntry>> {
-        let entries = self.read(start..end, LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX).await?;
+        let entries = self.read_chunk(start..end).await?;
         // If `start` has been purged, openraft would replicate the later entries in its place.
         let is_whole = entries.first().is_some_and(|first| first.log_id.index == start);
         Ok(if is_whole { entries } else { vec![] })
@@ -80,6 +81,12 @@ impl RaftLogReader<TypeConfig> for ShardLog {
 }
 
 impl ShardLog {
+    /// Returns as many entries from the start of `range` as the memory budget allows.
+    async fn read_chunk(&self, range: Range<u64>) -> io::Result<Vec<RaftEntry>> {
+        let limit = self.tail.memory.lock().budget.as_ref().map(MemoryBudget::log_chunk_limit);
+        self.read(range, LOG_CHUNK_ENTRIES_MAX, limit.unwrap_or(LOG_CHUNK_BYTES_MAX)).await
+    }
+
     /// Returns the entries in `range`, in order, up to `bytes_max` and `entries_max`. Always
     /// returns at least one if any exist.
     async fn read(
@@ -136,7 +143,7 @@ impl ShardLog {
         let read = move |(log, range): (Self, Range<u64>)| async move {
             check(&log)?;
             let is_appended = log.last().is_some_and(|last| last.index >= range.start);
-            let chunk = log.read(range.clone(), LOG_CHUNK_ENTRIES_MAX, LOG_CHUNK_BYTES_MAX).await?;
+            let chunk = log.read_chunk(range.clone()).await?;
             check(&log)?;
             // Apply reads through this stream, and must never skip an entry.
             let first = chunk.first().map(|first| first.log_id.index);

@@ -67,7 +67,7 @@ impl LogHandle {
 }
 
 impl ShardLog {
-    /// Limits the cached entries to a replica's share of `budget`.
+    /// Limits the cached entries, and those of each read, to a replica's share of `budget`.
     pub fn limit_cache(&self, budget: MemoryBudget) {
         self.tail.memory.lock().budget = Some(budget);
     }

@@ -40,6 +40,8 @@ struct State {
     started: usize,
     /// The number of threads inside [`waiting_for_disk`].
     waiting: usize,
+    /// The number of broadcasts so far, and the task of the latest one.
+    broadcast: Option<(u64, fn())>,
 }
 
 /// Counts a thread as waiting until it is dropped.
@@ -98,6 +100,16 @@ impl Threads {
         runnable.schedule();
     }
 
+    /// Makes each thread call `task` when it is next between workers. Does not wait. A thread that
+    /// misses several broadcasts runs only the latest.
+    pub fn broadcast(&self, task: fn()) {
+        let mut state = self.state.lock();
+        state.broadcast = Some((state.broadcast.map_or(1, |(count, _)| count + 1), task));
+        let asleep = state.asleep.clone();
+        drop(state);
+        asleep.iter().for_each(Thread::unpark);
+    }
+
     fn wake(self: &Arc<Self>, runnable: Runnable) {
         let mut state = self.state.lock();
         state.woken.push_back(runnable);
@@ -127,8 +139,15 @@ impl Threads {
         (self.begin)();
         CURRENT.set(Some(self.clone()));
         let this = thread::current();
+        let mut broadcasts = 0;
         loop {
             let mut state = self.state.lock();
+            if let Some((count, task)) = state.broadcast.filter(|(count, _)| *count > broadcasts) {
+                broadcasts = count;
+                drop(state);
+                task();
+                continue;
+            }
             // Wakeups can be spurious.
             state.asleep.retain(|thread| thread.id() != this.id());
             let may_run = state.running() <= self.limit;
@@ -215,6 +234,34 @@ mod tests {
         threads.spawn(async move { done.send(waiting_for_disk(|| released.recv())).unwrap() });
         threads.spawn(async move { release.send(()).unwrap() });
         assert_eq!(ended.recv_timeout(LONG), Ok(Ok(())));
+    }
+
+    #[test]
+    fn storage_broadcast_reaches_idle_and_busy_threads() {
+        static REACHED: Mutex<Option<mpsc::Sender<thread::ThreadId>>> = Mutex::new(None);
+        let (sender, reached) = mpsc::channel();
+        *REACHED.lock() = Some(sender);
+        let threads = Threads::start("test", 2, 1 << 20, || ()).unwrap();
+        let (started, running) = mpsc::channel();
+        let releases = [(); 2].map(|()| {
+            let (release, released) = mpsc::channel::<()>();
+            let started = started.clone();
+            threads.spawn(async move {
+                started.send(thread::current().id()).unwrap();
+                released.recv().unwrap_err();
+            });
+            (release, running.recv_timeout(LONG).unwrap())
+        });
+        let [(first, idle), (second, busy)] = releases;
+        drop(first);
+        while threads.state.lock().asleep.is_empty() {
+            thread::yield_now();
+        }
+        threads
+            .broadcast(|| REACHED.lock().as_ref().unwrap().send(thread::current().id()).unwrap());
+        assert_eq!(reached.recv_timeout(LONG), Ok(idle));
+        drop(second);
+        assert_eq!(reached.recv_timeout(LONG), Ok(busy));
     }
 
     #[test]

@@ -10,12 +10,18 @@
 
 use std::io;
 #[cfg(not(madsim))]
+use std::sync::Arc;
+#[cfg(not(madsim))]
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
+#[cfg(not(madsim))]
+use aspen_core::sync::Mutex;
 use tokio::sync::oneshot;
 
 use super::supervisor::supervised;
+#[cfg(not(madsim))]
+use super::threads::Threads;
 
 /// A thread pool for workers. An apply worker may wait for a flush worker, and either may wait for
 /// a reader. No other worker may wait for a pooled worker.
@@ -30,6 +36,10 @@ pub enum Pool {
     /// Runs functions that are not invoked by a log entry, and computes state hashes.
     Background,
 }
+
+/// The threads of each pool that has been used.
+#[cfg(not(madsim))]
+static STARTED: Mutex<[Option<Arc<Threads>>; 4]> = Mutex::new([const { None }; 4]);
 
 #[cfg(not(madsim))]
 thread_local! {
@@ -105,7 +115,6 @@ pub async fn worker_timeout<F: Future>(timeout: Duration, future: F) -> Option<F
 #[cfg(not(madsim))]
 fn block_for<F: Future>(timeout: Duration, future: F) -> Option<F::Output> {
     use std::pin::pin;
-    use std::sync::Arc;
     use std::task::{Context, Poll, Wake, Waker};
     use std::time::Instant;
 
@@ -155,14 +164,8 @@ pub fn spawn_worker(
 impl Pool {
     /// Drives `future` on the threads of the pool.
     pub fn spawn(self, future: impl Future<Output = ()> + Send + 'static) -> io::Result<Worker> {
-        use std::sync::Arc;
-
-        use aspen_core::sync::Mutex;
-
-        use super::threads::Threads;
         use crate::limits;
 
-        static STARTED: Mutex<[Option<Arc<Threads>>; 4]> = Mutex::new([const { None }; 4]);
         let mut started = STARTED.lock();
         let threads = match &mut started[self as usize] {
             Some(threads) => threads,
@@ -187,6 +190,12 @@ impl Pool {
         threads.spawn(future);
         Ok(Worker { ended: Some(ended), thread: WorkerThread::Pooled(self) })
     }
+
+    /// Makes every thread of every pool call `task`, when it is next between workers.
+    pub fn broadcast(task: fn()) {
+        let started = STARTED.lock().clone();
+        started.iter().flatten().for_each(|threads| threads.broadcast(task));
+    }
 }
 
 #[cfg(madsim)]
@@ -195,6 +204,9 @@ impl Pool {
     pub fn spawn(self, future: impl Future<Output = ()> + Send + 'static) -> io::Result<Worker> {
         spawn_worker("", 0, future)
     }
+
+    /// Does nothing, because the simulator has no threads.
+    pub fn broadcast(_task: fn()) {}
 }
 
 #[cfg(not(madsim))]

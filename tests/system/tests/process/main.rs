@@ -28,6 +28,7 @@ mod functions;
 mod isolation;
 mod javascript;
 mod membership;
+mod memory;
 mod metrics;
 mod operations;
 mod placement;
