@@ -144,7 +144,7 @@ struct Progress {
 }
 
 /// Takes a full backup whenever the chain of segments has no base backup or the latest base backup
-/// is too old. Prunes expired data in between.
+/// is too old or corrupt. Prunes expired data in between.
 async fn keep_base(
     client: &Client,
     files: &Files,
@@ -169,6 +169,7 @@ async fn keep_base(
         }
         let since = progress.since.get();
         let newest = found.ok().filter(|time| since.is_none_or(|since| *time >= since.get()));
+        let newest = newest.filter(|time| progress.corrupt_base.get() != Some(*time));
         progress.base.set(newest);
         let age = newest.map(|time| progress.time.get().saturating_sub(time));
         let is_due = age.is_none_or(|age| age >= millis(options.base_interval));

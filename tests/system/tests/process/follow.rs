@@ -458,6 +458,29 @@ fn process_continuous_backup_on_a_full_disk_prunes_names_the_cause_and_resumes()
 }
 
 #[test]
+fn process_continuous_backup_replaces_a_corrupt_full_backup() {
+    let node = Node::start(1);
+    let backup = PathBuf::from(node.file("all"));
+    write_random(&node);
+    let follower = Follower::start(&node, &backup, &["--full-every", "1s"]);
+    follower.whole();
+    follower.whole();
+    follower.terminate();
+    let base = |number: u64| backup.join(format!("base-{number}"));
+    let newest = (1..).take_while(|it| base(*it).join("manifest.json").exists()).last().unwrap();
+    let files = base(newest).read_dir().unwrap().map(|it| it.unwrap().path());
+    let largest = files.max_by_key(|file| file.metadata().unwrap().len()).unwrap();
+    let mut bytes = std::fs::read(&largest).unwrap();
+    bytes[1_000] ^= 1;
+    std::fs::write(&largest, bytes).unwrap();
+    let mut command = aspen(&node.dir);
+    command.args(["backup", "follow", path(&backup), "--every", "100ms", "--keep", "1s"]);
+    let follower = Process::spawn(&mut command, None).unwrap();
+    wait_for("the corrupt backup's removal", || Ok(!base(newest).exists())).unwrap();
+    catches_up(&node, &backup, follower);
+}
+
+#[test]
 fn process_continuous_backup_saves_changes_while_no_full_backup_fits() {
     let node = Node::start(1);
     let directory = tempfile::tempdir().unwrap();
