@@ -109,9 +109,9 @@ def parse():
     command(
         "soak", "run TPC-C on three nodes with little memory, a crash and a replacement", *common,
         ("--seconds", positive(float), 1800, "duration of the load"),
-        ("--warehouses", positive(int), 12, "number of warehouses"),
+        ("--warehouses", positive(int), 9, "number of warehouses"),
         ("--percent", positive(int), 100, "share of the specified customers and items"),
-        ("--memory", positive(int), 512, "each node's memory in MiB, including the page cache"),
+        ("--memory", positive(int), 384, "each node's memory in MiB, including the page cache"),
         ("--shards", positive(int), 8, "number of shards"),
         ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
     )
