@@ -491,8 +491,8 @@ pub const SPACE_MARGIN_BYTES: u64 = 256 << 20;
 /// On a small disk, [`SPACE_MARGIN_BYTES`] is reduced to the disk's size divided by this.
 pub const SPACE_MARGIN_DIVISOR: u64 = 4;
 
-/// The space alarm clears when free space exceeds the reserve by the margin divided by this. Under
-/// the alarm, the logs may grow by the same amount between snapshots.
+/// Under the space alarm, the reserve grows by the margin divided by this, and the logs may grow by
+/// the same amount between snapshots.
 pub const SPACE_SLACK_DIVISOR: u64 = 4;
 
 /// How often a node vacuums its shards under the space alarm.

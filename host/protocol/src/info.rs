@@ -202,7 +202,11 @@ pub struct SpaceStatus {
     pub total: u64,
     pub free: u64,
     /// The free space that the node needs for maintenance. Below it, the space alarm is raised.
+    /// The reserve is larger while the alarm is raised, so that the alarm does not flap.
     pub reserve: u64,
+    /// The free space that the node needs before it can reclaim more, or 0 if nothing is waiting
+    /// for space. Reclaiming space rewrites a shard's files.
+    pub needed: u64,
     /// True if the space alarm is raised, so the node's shards refuse writes that add data.
     pub is_alarmed: bool,
 }

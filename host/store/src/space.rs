@@ -7,6 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use aspen_core::sync::Mutex;
+
 use crate::limits::{
     ALARM_WASTE_BYTES_MAX, ALARM_WASTE_DIVISOR, COPY_FREE_BYTES_MIN, JOURNAL_BYTES,
     SMALL_DISK_DIVISOR, STATE_WASTE_BYTES_MAX,
@@ -21,8 +23,7 @@ pub struct DiskSpace {
 }
 
 #[cfg(madsim)]
-static SIMULATED: aspen_core::sync::Mutex<Vec<(std::path::PathBuf, DiskSpace)>> =
-    aspen_core::sync::Mutex::new(Vec::new());
+static SIMULATED: Mutex<Vec<(std::path::PathBuf, DiskSpace)>> = Mutex::new(Vec::new());
 
 impl DiskSpace {
     /// Measures the file system that holds `path`. Returns `None` if it reports no size.
@@ -48,12 +49,21 @@ impl DiskSpace {
 
     /// Returns true if writing `bytes` leaves space for the log and small flushes.
     pub fn fits(self, bytes: u64) -> bool {
-        self.free >= bytes.saturating_add(self.scaled(COPY_FREE_BYTES_MIN))
+        self.free >= self.needed(bytes)
+    }
+
+    fn needed(self, bytes: u64) -> u64 {
+        bytes.saturating_add(self.scaled(COPY_FREE_BYTES_MIN))
     }
 
     /// Like [`Self::fits`], with a smaller margin, for a step that is needed to reclaim space.
     pub fn fits_briefly(self, bytes: u64) -> bool {
-        self.free >= bytes.saturating_add(2 * JOURNAL_BYTES as u64)
+        self.free >= Self::needed_briefly(bytes)
+    }
+
+    /// Returns the free space at which `bytes` [fit briefly](Self::fits_briefly).
+    pub fn needed_briefly(bytes: u64) -> u64 {
+        bytes.saturating_add(2 * JOURNAL_BYTES as u64)
     }
 
     /// Reduces a size that would be too large a part of this disk.
@@ -67,6 +77,8 @@ impl DiskSpace {
 pub struct SpaceBudget {
     claimed: Arc<AtomicU64>,
     is_alarmed: Arc<AtomicBool>,
+    /// The least free space that a deferred step needs.
+    needed: Arc<Mutex<Option<u64>>>,
 }
 
 /// The space for a copy in progress, which is released on drop.
@@ -86,7 +98,24 @@ impl SpaceBudget {
     pub(crate) fn claim(&self, path: &Path, bytes: u64) -> Option<SpaceClaim> {
         let all = self.claimed.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let claim = SpaceClaim { claimed: self.claimed.clone(), bytes };
-        DiskSpace::of(path).is_none_or(|disk| disk.fits(all)).then_some(claim)
+        let Some(disk) = DiskSpace::of(path).filter(|disk| !disk.fits(all)) else {
+            return Some(claim);
+        };
+        if !disk.fits(bytes) {
+            self.defer(disk.needed(bytes));
+        }
+        None
+    }
+
+    /// Records that a step that reclaims space was deferred until `needed` bytes are free.
+    pub fn defer(&self, needed: u64) {
+        let mut least = self.needed.lock();
+        *least = Some(least.map_or(needed, |least| least.min(needed)));
+    }
+
+    /// Returns the least free space that a step deferred since the last call needs.
+    pub fn take_needed(&self) -> Option<u64> {
+        self.needed.lock().take()
     }
 
     /// Returns the unused space above which a file with `used` bytes of data is rewritten.
@@ -116,8 +145,11 @@ mod tests {
         let budget = SpaceBudget::default();
         let total = DiskSpace::of(dir.path()).unwrap().total;
         assert!(budget.claim(dir.path(), total).is_none());
+        assert!(budget.claim(dir.path(), 2 * total).is_none());
+        assert!((total..2 * total).contains(&budget.take_needed().unwrap()));
         let unmeasured = budget.claim(Path::new("/nowhere/at/all"), total).unwrap();
         assert!(budget.claim(dir.path(), 1).is_none());
+        assert_eq!(budget.take_needed(), None, "this copy only waits for the other");
         drop(unmeasured);
         assert!(budget.claim(dir.path(), 1).is_some());
     }

@@ -51,7 +51,7 @@ pub async fn print_as_json(client: &Client) -> Result<(), Failure> {
             "log": disk.log, "log_max": disk.log_max, "log_file": disk.log_file,
             "states": disk.states, "state_files": disk.state_files, "snapshots": disk.snapshots,
             "total": disk.space.total, "free": disk.space.free, "reserve": disk.space.reserve,
-            "alarm": disk.space.is_alarmed,
+            "needed": disk.space.needed, "alarm": disk.space.is_alarmed,
         }),
         Err(error) => json!({ "address": address.to_string(), "error": error.to_string() }),
     });

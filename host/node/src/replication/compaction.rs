@@ -39,6 +39,7 @@ use crate::limits::{
 };
 use crate::replica::{LogBytes, Replica};
 use crate::replication::local_node::LocalNode;
+use crate::replication::space::flush_needs;
 
 /// Purges oversized logs every [`LOG_CHECK_INTERVAL`] until the node is dropped.
 pub async fn limit_log_sizes(node: Weak<LocalNode>) {
@@ -148,9 +149,12 @@ pub async fn vacuum_states(node: Weak<LocalNode>, every: Duration) {
             continue;
         }
         let replicas: Vec<Arc<Replica>> = node.replicas().collect();
+        let budget = node.opener().log.throttle().space().clone();
         drop(node);
         for replica in replicas {
-            if !space.can_flush(replica.reader.unflushed_bytes()) {
+            let unflushed = replica.reader.unflushed_bytes();
+            if !space.can_flush(unflushed) {
+                budget.defer(flush_needs(unflushed));
                 continue;
             }
             replica.reader.vacuum().await;
@@ -159,6 +163,7 @@ pub async fn vacuum_states(node: Weak<LocalNode>, every: Duration) {
                 replica.begin_snapshot().await;
             }
         }
+        space.set_needed(budget.take_needed());
         last = Instant::now();
     }
 }

@@ -31,11 +31,18 @@ impl NodeSpace {
 
     /// Records a measurement. `maintenance` is the part of the reserve that depends on the data.
     pub fn update(&self, DiskSpace { total, free }: DiskSpace, maintenance: u64) -> SpaceStatus {
-        let reserve = margin(total) + maintenance;
-        let is_alarmed = free < reserve + self.alarm_slack().unwrap_or(0);
-        let status = SpaceStatus { total, free, reserve, is_alarmed };
-        *self.status.lock() = status;
-        status
+        let mut status = self.status.lock();
+        let slack = |is_alarmed| if is_alarmed { margin(total) / SPACE_SLACK_DIVISOR } else { 0 };
+        let least = margin(total) + maintenance;
+        let is_alarmed = free < least + slack(status.is_alarmed);
+        let reserve = least + slack(is_alarmed);
+        *status = SpaceStatus { total, free, reserve, is_alarmed, ..*status };
+        *status
+    }
+
+    /// Records the free space that reclamation is waiting for, if any.
+    pub fn set_needed(&self, needed: Option<u64>) {
+        self.status.lock().needed = needed.unwrap_or(0);
     }
 
     /// Returns the bytes described by [`SPACE_SLACK_DIVISOR`], if this node's alarm is raised.
@@ -46,8 +53,8 @@ impl NodeSpace {
 
     /// Returns false if the flush and checkpoint of a memtable of this size could fill the disk.
     pub fn can_flush(&self, memtable_bytes: u64) -> bool {
-        let SpaceStatus { total, free, is_alarmed, .. } = self.status();
-        !is_alarmed || DiskSpace { total, free }.fits_briefly(2 * memtable_bytes)
+        let SpaceStatus { free, is_alarmed, .. } = self.status();
+        !is_alarmed || free >= flush_needs(memtable_bytes)
     }
 
     /// Returns whether `node` is running with its alarm raised, or `None` before its first report.
@@ -65,6 +72,11 @@ impl NodeSpace {
     pub fn shard_alarm(&self, is_raised: bool, voters: impl IntoIterator<Item = NodeId>) -> bool {
         voters.into_iter().any(|voter| self.reported(voter).unwrap_or(is_raised))
     }
+}
+
+/// Returns the free space needed to flush and checkpoint a memtable of this size.
+pub fn flush_needs(memtable_bytes: u64) -> u64 {
+    DiskSpace::needed_briefly(2 * memtable_bytes)
 }
 
 fn margin(total: u64) -> u64 {
@@ -85,6 +97,15 @@ mod tests {
     #[test]
     fn alarm_clears_only_well_above_the_reserve() {
         assert_eq!(alarms(200, 10, [60, 59, 72, 73, 60]), [false, true, true, false, false]);
+    }
+
+    #[test]
+    fn reported_reserve_is_the_level_at_which_the_alarm_changes() {
+        let space = NodeSpace::default();
+        let update = |free| space.update(DiskSpace { total: 1 << 30, free }, 0);
+        let raised = update(update(1 << 30).reserve - 1);
+        assert!(raised.is_alarmed && update(raised.reserve - 1).is_alarmed);
+        assert!(!update(raised.reserve).is_alarmed);
     }
 
     #[test]

@@ -136,19 +136,26 @@ fn replica_failed(diagnosis: &Diagnosis<'_>) -> Vec<String> {
 }
 
 fn disk_space(diagnosis: &Diagnosis<'_>) -> Vec<String> {
-    let line = |node: NodeId, SpaceStatus { free, reserve, is_alarmed, .. }: SpaceStatus| {
-        let effect = if is_alarmed {
-            "are refused until it is clearly above the reserve"
+    let line = |node: NodeId, SpaceStatus { free, reserve, needed, is_alarmed, .. }| {
+        let effect = if is_alarmed { "are refused" } else { "will be refused" };
+        let remedy = if is_alarmed && needed > free {
+            format!(
+                "{node} needs {} MiB free to reclaim more space: free up disk space on {node}, \
+                 enlarge its disk or replace it",
+                needed.div_ceil(1 << 20)
+            )
         } else {
-            "will be refused below the reserve"
+            format!(
+                "free up disk space on {node}, or reduce `aspen cluster retention` and then delete \
+                 data"
+            )
         };
         (is_alarmed || free < LOW_SPACE_FACTOR * reserve).then(|| {
             format!(
-                "{node} has {} MiB of free disk space and a reserve of {} MiB; writes that add \
-                 data {effect}: free up disk space on {node}, or reduce \
-                 `aspen cluster retention` and then delete data",
+                "{node} has {} MiB of free disk space; writes that add data {effect} below its \
+                 reserve of {} MiB; {remedy}",
                 free >> 20,
-                reserve >> 20
+                reserve.div_ceil(1 << 20)
             )
         })
     };
@@ -166,7 +173,8 @@ fn node_down(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         } else {
             format!("or remove it with `aspen cluster remove-node {}`", node.get())
         };
-        format!("{node} ({at}) is unreachable: restart it, {or_else}")
+        let remedy = "check its log and restart it if it has exited";
+        format!("{node} ({at}) is unreachable: {remedy}, {or_else}")
     };
     diagnosis.unresponsive().into_iter().map(line).collect()
 }
@@ -338,8 +346,8 @@ mod tests {
         let of = |id, leader| node(id, 4, leader, None);
         let away = |id| {
             format!(
-                "n{id} (127.0.0.1:400{id}) is unreachable: restart it, or remove it with `aspen \
-                 cluster remove-node {id}`"
+                "n{id} (127.0.0.1:400{id}) is unreachable: check its log and restart it if it has \
+                 exited, or remove it with `aspen cluster remove-node {id}`"
             )
         };
         check(&[of(1, Some(1)), of(2, Some(1)), of(3, Some(1))], &[]);
@@ -347,7 +355,8 @@ mod tests {
         let idle = "no quorum for s0 to s3 and the system group, so requests cannot be served: \
             restart n2 and n3";
         let lost = |id| {
-            let remedy = "restart it, or see `aspen backup from-node` if it is permanently lost";
+            let remedy = "check its log and restart it if it has exited, or see `aspen backup \
+                from-node` if it is permanently lost";
             format!("n{id} (127.0.0.1:400{id}) is unreachable: {remedy}")
         };
         check(&[of(1, None)], &[idle, &lost(2), &lost(3)]);
@@ -400,6 +409,11 @@ mod tests {
         starts(of_nodes(|nodes| nodes[0].shards[0].time_ahead_ms = 61_000), "shard_clock: ");
         starts(of_nodes(|nodes| nodes[2].clock_ahead_ms = -5_500), "node_clock: the clock on n3");
         starts(of_nodes(|nodes| nodes[2].space.reserve = 1), "disk_space: n3");
+        let blocked = of_nodes(|nodes| {
+            nodes[2].space.is_alarmed = true;
+            nodes[2].space.needed = 5 << 20;
+        });
+        assert!(blocked.contains("n3 needs 5 MiB free to reclaim more space"), "{blocked}");
         starts(of_nodes(|nodes| nodes[2].is_log_full = true), "log_size: n3");
         starts(of_nodes(|nodes| nodes[2].paths.relay_error = Some("down".into())), "relay: n3");
         let learner =

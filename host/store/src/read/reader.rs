@@ -25,7 +25,7 @@ use crate::error::{StoreError, chain};
 use crate::recovery::{self, Divergence};
 use crate::replica::{ApplyObserver, ApplyRequest, MemoryView, Shared};
 use crate::runtime::{Runtime, using_disk};
-use crate::snapshot::{SnapshotFile, SnapshotReceiver};
+use crate::snapshot::{Snapshot, SnapshotFile, SnapshotReceiver};
 use crate::sync::CompletionSender;
 
 /// Reads the state of one shard. Clones are handles to the same state.
@@ -168,9 +168,12 @@ impl StateReader {
 
     /// Returns true if the state has shrunk enough that a new snapshot would reclaim space.
     pub fn has_outgrown_snapshot(&self) -> bool {
-        let used = self.used_bytes();
-        let bytes_max = used + self.shared.throttle.space().waste_max(used);
-        self.shared.snapshots.current().is_some_and(|current| current.snapshot.bytes > bytes_max)
+        let Some(Snapshot { snapshot, .. }) = self.shared.snapshots.current() else { return false };
+        let state = self.shared.state_bytes();
+        // A snapshot keeps whole segments, however little of them it needs.
+        let expired = if snapshot.pins_before(state.first_segment) { state.expired } else { 0 };
+        let waste = (snapshot.file_bytes + expired).saturating_sub(state.pages);
+        waste > self.shared.throttle.space().waste_max(state.pages + state.changes)
     }
 
     /// Flushes applied entries and reclaims the disk space left by deleted rows, old views and

@@ -75,6 +75,11 @@ impl SnapshotFile {
         Ok(Self { path, bytes, checksum, file, file_bytes, extents, pin, checked: Arc::default() })
     }
 
+    /// Returns true if the snapshot keeps a segment that a change log starting at `first` does not.
+    pub(crate) fn pins_before(&self, first: Option<u64>) -> bool {
+        !self.pin.is_empty() && first.is_none_or(|first| self.pin.start < first)
+    }
+
     /// Opens the newly synced database at `path` and computes the snapshot's checksum.
     pub(crate) fn seal(path: &Path, throttle: &IoThrottle) -> Result<Self, StoreError> {
         let mut checksum = Self::of(path, [0; 32], vec![])?.each_chunk(|chunk| {

@@ -74,6 +74,8 @@ pub struct StateBytes {
     /// Total size of the remaining segments, which hold only spilled blocks, are needed by a
     /// snapshot or are awaiting deletion.
     pub expired: u64,
+    /// The first segment of the state's change log.
+    pub first_segment: Option<u64>,
 }
 
 /// Closes and deletes a state's previous file, which can be slow.
@@ -212,7 +214,8 @@ impl SqliteState {
             let total = if used.contains(&segment) { &mut changes } else { &mut expired };
             *total += segments::path(dir, segment).metadata().map_or(0, |file| file.len());
         }
-        self.bytes = StateBytes { changes, expired, ..self.bytes };
+        let first_segment = used.min();
+        self.bytes = StateBytes { changes, expired, first_segment, ..self.bytes };
         Ok(())
     }
 
@@ -334,9 +337,14 @@ impl SqliteState {
 
     /// Returns false if a checkpoint would grow the database beyond the free disk space.
     pub fn can_checkpoint(&self) -> bool {
-        let pages = self.page_bytes().map_or(0, |(used, free)| used + free);
-        let growth = pages.saturating_sub(self.file.path.metadata().map_or(0, |it| it.len()));
+        let growth = self.checkpoint_growth();
         growth == 0 || DiskSpace::of(self.file.dir()).is_none_or(|it| it.fits_briefly(growth))
+    }
+
+    /// Returns the number of bytes by which a checkpoint would grow the database.
+    pub(super) fn checkpoint_growth(&self) -> u64 {
+        let pages = self.page_bytes().map_or(0, |(used, free)| used + free);
+        pages.saturating_sub(self.file.path.metadata().map_or(0, |it| it.len()))
     }
 
     /// Writes back a large WAL incrementally, before the OS does so in one burst.

@@ -18,6 +18,7 @@ use super::sqlite_state::{RemoveOldFile, SqliteState};
 use crate::error::{StoreError, chain, state_error};
 use crate::files;
 use crate::limits::IDLE_WAL_BYTES_MAX;
+use crate::space::DiskSpace;
 use crate::throttle::IoThrottle;
 
 /// Copies the state to a new file if its file is mostly empty; otherwise truncates its WAL. Starts
@@ -32,12 +33,12 @@ pub fn vacuum(
     // Copy first, because a checkpoint would fill a file that is about to be deleted.
     let moved = move_if_mostly_empty(state, throttle, is_interrupted)?;
     let should_stop = || is_interrupted.load(Ordering::Relaxed);
-    if moved.is_some()
-        || should_stop()
-        || state.wal_bytes() <= IDLE_WAL_BYTES_MAX
-        || !state.can_checkpoint()
-    {
+    if moved.is_some() || should_stop() || state.wal_bytes() <= IDLE_WAL_BYTES_MAX {
         return Ok(moved);
+    }
+    if !state.can_checkpoint() {
+        throttle.space().defer(DiskSpace::needed_briefly(state.checkpoint_growth()));
+        return Ok(None);
     }
     state.prepare_checkpoint(throttle)?;
     unless_interrupted(state.checkpoint(), "checkpointing", &state.file.path)?;

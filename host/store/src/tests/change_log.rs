@@ -244,6 +244,28 @@ fn storage_large_change_log_stays_out_of_the_database_and_the_snapshot_file() {
 }
 
 #[test]
+fn storage_snapshot_that_keeps_a_mostly_expired_segment_is_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        let value = "v".repeat(100_000);
+        let puts = (1..=50).map(|index| put(index, None, "k", &value));
+        apply(&mut machine, puts.collect()).await.unwrap();
+        machine.flush().await.unwrap();
+        let command = Command::Retain(Retention { ms: u64::MAX, bytes: 1 });
+        apply(&mut machine, vec![proposal(51, None, command)]).await.unwrap();
+        assert!(snapshot(&mut machine).await.snapshot.bytes < 4 << 20);
+        assert!(!reader.has_outgrown_snapshot());
+        retain(&mut machine, 52, 0).await;
+        reader.vacuum().await;
+        assert!(reader.has_outgrown_snapshot() && list(dir.path()) == [1]);
+        snapshot(&mut machine).await;
+        reader.vacuum().await;
+        assert!(!reader.has_outgrown_snapshot() && list(dir.path()).is_empty());
+    });
+}
+
+#[test]
 fn storage_snapshot_keeps_expired_segments_until_it_has_been_sent() {
     let from = tempfile::tempdir().unwrap();
     let to = tempfile::tempdir().unwrap();
