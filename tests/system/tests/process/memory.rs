@@ -9,7 +9,7 @@ use crate::server::{Server, path};
 const KEYS: usize = 4_000;
 const IN_FLIGHT: usize = 256;
 
-/// Values of many sizes make every reader thread allocate from many of the allocator's size classes.
+/// Values of many sizes make every reader thread use many of the allocator's size classes.
 #[test]
 fn process_resident_memory_returns_below_the_budget_after_concurrent_reads() {
     let directory = tempfile::tempdir().unwrap();
