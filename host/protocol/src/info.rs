@@ -204,8 +204,8 @@ pub struct SpaceStatus {
     /// The free space that the node needs for maintenance. Below it, the space alarm is raised.
     /// The reserve is larger while the alarm is raised, so that the alarm does not flap.
     pub reserve: u64,
-    /// The free space that the node needs before it can reclaim more, or 0 if nothing is waiting
-    /// for space. Reclaiming space rewrites a shard's files.
+    /// The free space with which the node can rewrite any shard's files to reclaim space, or 0 if
+    /// no such step is waiting for space.
     pub needed: u64,
     /// True if the space alarm is raised, so the node's shards refuse writes that add data.
     pub is_alarmed: bool,

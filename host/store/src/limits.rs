@@ -356,13 +356,20 @@ pub const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
 /// load entire blocks.
 pub const CHANGE_ROW_BYTES: usize = 64 << 10;
 
-/// Size at which a change log segment file is closed. Disk space is reclaimed in whole segments, so
-/// a change log can exceed its retention by about this amount, plus its spilled change sets.
-pub const CHANGE_SEGMENT_BYTES: u64 = 16 << 20;
+/// Size at which a change log segment file is closed, for each segment that the shard already has.
+/// Disk space is reclaimed in whole segments, so a small change log needs small ones. With the
+/// default retention, they reach about 4 MiB.
+pub const CHANGE_SEGMENT_STEP_BYTES: u64 = 256 << 10;
+
+/// Smallest size at which a change log segment is closed. Each segment costs two fsyncs.
+pub const CHANGE_SEGMENT_BYTES_MIN: u64 = 1 << 20;
+
+/// Largest size at which a change log segment is closed. A change log can exceed its retention by
+/// about this amount, plus its spilled change sets.
+pub const CHANGE_SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 /// Maximum number of change log segments deleted per flush or vacuum, because the apply worker may
-/// be waiting for that task to finish. This is far more than a flush adds, so deletion keeps up
-/// with writes.
+/// be waiting for that task to finish. If deletion falls behind, segments grow until it keeps up.
 pub const EXPIRED_CHANGE_SEGMENTS_MAX: usize = 32;
 
 /// Maximum number of change set batches read from memory at a time. The limit keeps each read

@@ -7,8 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use aspen_core::sync::Mutex;
-
 use crate::limits::{
     ALARM_WASTE_BYTES_MAX, ALARM_WASTE_DIVISOR, COPY_FREE_BYTES_MIN, JOURNAL_BYTES,
     SMALL_DISK_DIVISOR, STATE_WASTE_BYTES_MAX,
@@ -23,7 +21,8 @@ pub struct DiskSpace {
 }
 
 #[cfg(madsim)]
-static SIMULATED: Mutex<Vec<(std::path::PathBuf, DiskSpace)>> = Mutex::new(Vec::new());
+static SIMULATED: aspen_core::sync::Mutex<Vec<(std::path::PathBuf, DiskSpace)>> =
+    aspen_core::sync::Mutex::new(Vec::new());
 
 impl DiskSpace {
     /// Measures the file system that holds `path`. Returns `None` if it reports no size.
@@ -52,18 +51,14 @@ impl DiskSpace {
         self.free >= self.needed(bytes)
     }
 
-    fn needed(self, bytes: u64) -> u64 {
+    /// Returns the free space at which `bytes` fit.
+    pub fn needed(self, bytes: u64) -> u64 {
         bytes.saturating_add(self.scaled(COPY_FREE_BYTES_MIN))
     }
 
     /// Like [`Self::fits`], with a smaller margin, for a step that is needed to reclaim space.
     pub fn fits_briefly(self, bytes: u64) -> bool {
-        self.free >= Self::needed_briefly(bytes)
-    }
-
-    /// Returns the free space at which `bytes` [fit briefly](Self::fits_briefly).
-    pub fn needed_briefly(bytes: u64) -> u64 {
-        bytes.saturating_add(2 * JOURNAL_BYTES as u64)
+        self.free >= bytes.saturating_add(2 * JOURNAL_BYTES as u64)
     }
 
     /// Reduces a size that would be too large a part of this disk.
@@ -77,8 +72,7 @@ impl DiskSpace {
 pub struct SpaceBudget {
     claimed: Arc<AtomicU64>,
     is_alarmed: Arc<AtomicBool>,
-    /// The least free space that a deferred step needs.
-    needed: Arc<Mutex<Option<u64>>>,
+    has_deferred: Arc<AtomicBool>,
 }
 
 /// The space for a copy in progress, which is released on drop.
@@ -102,20 +96,19 @@ impl SpaceBudget {
             return Some(claim);
         };
         if !disk.fits(bytes) {
-            self.defer(disk.needed(bytes));
+            self.defer();
         }
         None
     }
 
-    /// Records that a step that reclaims space was deferred until `needed` bytes are free.
-    pub fn defer(&self, needed: u64) {
-        let mut least = self.needed.lock();
-        *least = Some(least.map_or(needed, |least| least.min(needed)));
+    /// Records that a step that reclaims space was deferred for lack of space.
+    pub fn defer(&self) {
+        self.has_deferred.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the least free space that a step deferred since the last call needs.
-    pub fn take_needed(&self) -> Option<u64> {
-        self.needed.lock().take()
+    /// Returns true if a step has been deferred since the last call.
+    pub fn take_deferred(&self) -> bool {
+        self.has_deferred.swap(false, Ordering::Relaxed)
     }
 
     /// Returns the unused space above which a file with `used` bytes of data is rewritten.
@@ -144,12 +137,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let budget = SpaceBudget::default();
         let total = DiskSpace::of(dir.path()).unwrap().total;
-        assert!(budget.claim(dir.path(), total).is_none());
-        assert!(budget.claim(dir.path(), 2 * total).is_none());
-        assert!((total..2 * total).contains(&budget.take_needed().unwrap()));
+        assert!(budget.claim(dir.path(), total).is_none() && budget.take_deferred());
         let unmeasured = budget.claim(Path::new("/nowhere/at/all"), total).unwrap();
         assert!(budget.claim(dir.path(), 1).is_none());
-        assert_eq!(budget.take_needed(), None, "this copy only waits for the other");
+        assert!(!budget.take_deferred(), "this copy only waits for the other");
         drop(unmeasured);
         assert!(budget.claim(dir.path(), 1).is_some());
     }

@@ -39,7 +39,6 @@ use crate::limits::{
 };
 use crate::replica::{LogBytes, Replica};
 use crate::replication::local_node::LocalNode;
-use crate::replication::space::flush_needs;
 
 /// Purges oversized logs every [`LOG_CHECK_INTERVAL`] until the node is dropped.
 pub async fn limit_log_sizes(node: Weak<LocalNode>) {
@@ -152,9 +151,8 @@ pub async fn vacuum_states(node: Weak<LocalNode>, every: Duration) {
         let budget = node.opener().log.throttle().space().clone();
         drop(node);
         for replica in replicas {
-            let unflushed = replica.reader.unflushed_bytes();
-            if !space.can_flush(unflushed) {
-                budget.defer(flush_needs(unflushed));
+            if !space.can_flush(replica.reader.unflushed_bytes()) {
+                budget.defer();
                 continue;
             }
             replica.reader.vacuum().await;
@@ -163,7 +161,7 @@ pub async fn vacuum_states(node: Weak<LocalNode>, every: Duration) {
                 replica.begin_snapshot().await;
             }
         }
-        space.set_needed(budget.take_needed());
+        space.set_blocked(budget.take_deferred());
         last = Instant::now();
     }
 }

@@ -8,6 +8,7 @@
 //! scope: acting on the alarm (`space_alarm.rs`, `compaction.rs`).
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use aspen_core::ids::NodeId;
 use aspen_core::sync::Mutex;
@@ -20,6 +21,7 @@ use crate::limits::{SPACE_MARGIN_BYTES, SPACE_MARGIN_DIVISOR, SPACE_SLACK_DIVISO
 #[derive(Default)]
 pub struct NodeSpace {
     status: Mutex<SpaceStatus>,
+    is_blocked: AtomicBool,
     /// The latest report of each node, including this one.
     alarms: Mutex<BTreeMap<NodeId, bool>>,
 }
@@ -36,13 +38,16 @@ impl NodeSpace {
         let least = margin(total) + maintenance;
         let is_alarmed = free < least + slack(status.is_alarmed);
         let reserve = least + slack(is_alarmed);
-        *status = SpaceStatus { total, free, reserve, is_alarmed, ..*status };
+        // This is enough for every step, and not only for those that are waiting now.
+        let needed = DiskSpace { total, free }.needed(maintenance);
+        let needed = if self.is_blocked.load(Ordering::Relaxed) { needed } else { 0 };
+        *status = SpaceStatus { total, free, reserve, needed, is_alarmed };
         *status
     }
 
-    /// Records the free space that reclamation is waiting for, if any.
-    pub fn set_needed(&self, needed: Option<u64>) {
-        self.status.lock().needed = needed.unwrap_or(0);
+    /// Records whether reclamation is waiting for free space.
+    pub fn set_blocked(&self, is_blocked: bool) {
+        self.is_blocked.store(is_blocked, Ordering::Relaxed);
     }
 
     /// Returns the bytes described by [`SPACE_SLACK_DIVISOR`], if this node's alarm is raised.
@@ -53,8 +58,8 @@ impl NodeSpace {
 
     /// Returns false if the flush and checkpoint of a memtable of this size could fill the disk.
     pub fn can_flush(&self, memtable_bytes: u64) -> bool {
-        let SpaceStatus { free, is_alarmed, .. } = self.status();
-        !is_alarmed || free >= flush_needs(memtable_bytes)
+        let SpaceStatus { total, free, is_alarmed, .. } = self.status();
+        !is_alarmed || DiskSpace { total, free }.fits_briefly(2 * memtable_bytes)
     }
 
     /// Returns whether `node` is running with its alarm raised, or `None` before its first report.
@@ -72,11 +77,6 @@ impl NodeSpace {
     pub fn shard_alarm(&self, is_raised: bool, voters: impl IntoIterator<Item = NodeId>) -> bool {
         voters.into_iter().any(|voter| self.reported(voter).unwrap_or(is_raised))
     }
-}
-
-/// Returns the free space needed to flush and checkpoint a memtable of this size.
-pub fn flush_needs(memtable_bytes: u64) -> u64 {
-    DiskSpace::needed_briefly(2 * memtable_bytes)
 }
 
 fn margin(total: u64) -> u64 {
@@ -106,6 +106,15 @@ mod tests {
         let raised = update(update(1 << 30).reserve - 1);
         assert!(raised.is_alarmed && update(raised.reserve - 1).is_alarmed);
         assert!(!update(raised.reserve).is_alarmed);
+    }
+
+    #[test]
+    fn blocked_node_asks_for_the_space_of_its_largest_step() {
+        let space = NodeSpace::default();
+        let disk = |free| DiskSpace { total: 1 << 30, free };
+        assert_eq!(space.update(disk(0), 50 << 20).needed, 0);
+        space.set_blocked(true);
+        assert!(disk(space.update(disk(0), 50 << 20).needed).fits(50 << 20));
     }
 
     #[test]

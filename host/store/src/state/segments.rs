@@ -17,12 +17,11 @@ use snafu::ResultExt;
 
 use crate::error::{FileSnafu, StoreError};
 use crate::files;
-use crate::limits::{CHANGE_SEGMENT_BYTES, UNSYNCED_BYTES_MAX};
+use crate::limits::{
+    CHANGE_SEGMENT_BYTES_MAX, CHANGE_SEGMENT_BYTES_MIN, CHANGE_SEGMENT_STEP_BYTES,
+    UNSYNCED_BYTES_MAX,
+};
 use crate::throttle::IoThrottle;
-
-/// The simulator uses smaller segments, because it writes too little to fill a segment of the
-/// normal size.
-const SEGMENT_BYTES: u64 = if cfg!(madsim) { 16 << 10 } else { CHANGE_SEGMENT_BYTES };
 
 /// A range of bytes in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,18 +51,24 @@ pub struct SegmentWriter {
     dir: PathBuf,
     /// The open segment, and the part of it that has not been synced.
     open: Option<(File, Extent)>,
+    /// The size at which the open segment is closed.
+    bytes_max: u64,
 }
 
 impl SegmentWriter {
     pub fn new(dir: &Path) -> Self {
-        Self { dir: dir.to_path_buf(), open: None }
+        Self { dir: dir.to_path_buf(), open: None, bytes_max: 0 }
     }
 
     /// Appends `block` and returns its location. It is durable after [`Self::sync`].
     pub fn append(&mut self, block: &[u8], throttle: &IoThrottle) -> Result<Extent, StoreError> {
         let (file, unsynced) = match &mut self.open {
             Some(open) => open,
-            none => none.insert(create(&self.dir)?),
+            none => {
+                let existing = list(&self.dir)?;
+                self.bytes_max = segment_bytes(existing.len());
+                none.insert(create(&self.dir, existing.last().map_or(1, |last| last + 1))?)
+            }
         };
         let segment = unsynced.segment;
         let start = unsynced.start + unsynced.bytes;
@@ -72,7 +77,7 @@ impl SegmentWriter {
         file.write_all_at(block, start)
             .with_context(|_| FileSnafu { what: "writing", path: path(&self.dir, segment) })?;
         unsynced.bytes += bytes;
-        if start + bytes >= SEGMENT_BYTES {
+        if start + bytes >= self.bytes_max {
             self.sync(throttle)?;
             self.open = None;
         } else if unsynced.bytes >= UNSYNCED_BYTES_MAX {
@@ -152,8 +157,17 @@ pub fn list(dir: &Path) -> Result<Vec<u64>, StoreError> {
     Ok(numbers)
 }
 
-fn create(dir: &Path) -> Result<(File, Extent), StoreError> {
-    let segment = list(dir)?.last().map_or(1, |last| last + 1);
+/// Returns the size of a new segment in a directory that has `count` of them.
+fn segment_bytes(count: usize) -> u64 {
+    // The simulator writes too little to fill a segment of the normal size.
+    if cfg!(madsim) {
+        return 16 << 10;
+    }
+    let bytes = count as u64 * CHANGE_SEGMENT_STEP_BYTES;
+    bytes.clamp(CHANGE_SEGMENT_BYTES_MIN, CHANGE_SEGMENT_BYTES_MAX)
+}
+
+fn create(dir: &Path, segment: u64) -> Result<(File, Extent), StoreError> {
     let path = path(dir, segment);
     let file = File::create_new(&path).context(FileSnafu { what: "creating", path })?;
     Ok((file, Extent { segment, start: 0, bytes: 0 }))

@@ -337,14 +337,9 @@ impl SqliteState {
 
     /// Returns false if a checkpoint would grow the database beyond the free disk space.
     pub fn can_checkpoint(&self) -> bool {
-        let growth = self.checkpoint_growth();
-        growth == 0 || DiskSpace::of(self.file.dir()).is_none_or(|it| it.fits_briefly(growth))
-    }
-
-    /// Returns the number of bytes by which a checkpoint would grow the database.
-    pub(super) fn checkpoint_growth(&self) -> u64 {
         let pages = self.page_bytes().map_or(0, |(used, free)| used + free);
-        pages.saturating_sub(self.file.path.metadata().map_or(0, |it| it.len()))
+        let growth = pages.saturating_sub(self.file.path.metadata().map_or(0, |it| it.len()));
+        growth == 0 || DiskSpace::of(self.file.dir()).is_none_or(|it| it.fits_briefly(growth))
     }
 
     /// Writes back a large WAL incrementally, before the OS does so in one burst.

@@ -18,7 +18,6 @@ use super::sqlite_state::{RemoveOldFile, SqliteState};
 use crate::error::{StoreError, chain, state_error};
 use crate::files;
 use crate::limits::IDLE_WAL_BYTES_MAX;
-use crate::space::DiskSpace;
 use crate::throttle::IoThrottle;
 
 /// Copies the state to a new file if its file is mostly empty; otherwise truncates its WAL. Starts
@@ -37,7 +36,7 @@ pub fn vacuum(
         return Ok(moved);
     }
     if !state.can_checkpoint() {
-        throttle.space().defer(DiskSpace::needed_briefly(state.checkpoint_growth()));
+        throttle.space().defer();
         return Ok(None);
     }
     state.prepare_checkpoint(throttle)?;

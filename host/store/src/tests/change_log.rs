@@ -15,7 +15,7 @@ use super::{
     scrub, try_open_state, verified,
 };
 use crate::error::chain;
-use crate::limits::{CHANGE_SEGMENT_BYTES, CHANGE_SPILL_BYTES};
+use crate::limits::CHANGE_SPILL_BYTES;
 use crate::replica::ApplyRequest;
 use crate::state::segments;
 use crate::{Replay, Snapshot, Snapshots, StateMachine, StateReader, StoreError, examine};
@@ -30,6 +30,11 @@ async fn retain(machine: &mut StateMachine, index: u64, ms: u64) {
     let command = Command::Retain(Retention { ms, bytes: u64::MAX });
     apply(machine, vec![proposal(index, None, command)]).await.unwrap();
     machine.flush().await.unwrap();
+}
+
+async fn retain_bytes(machine: &mut StateMachine, index: u64, bytes: u64) {
+    let command = Command::Retain(Retention { bytes, ..Retention::default() });
+    apply(machine, vec![proposal(index, None, command)]).await.unwrap();
 }
 
 async fn snapshot(machine: &mut StateMachine) -> Snapshot {
@@ -128,7 +133,7 @@ fn storage_spilled_changes_are_readable_and_are_indexed_by_the_next_flush() {
             spill(&mut machine, &reader, first..=first + 9).await;
         }
         apply(&mut machine, vec![put(51, None, "k", "value")]).await.unwrap();
-        assert_eq!(list(dir.path()), [1, 2], "a segment with only spilled blocks is in use");
+        assert_eq!(list(dir.path())[..2], [1, 2], "a segment with only spilled blocks is in use");
         let crashed = crashed_copy(dir.path());
         for _ in 0..2 {
             assert_retains(&reader, 1..=51);
@@ -234,12 +239,28 @@ fn storage_large_change_log_stays_out_of_the_database_and_the_snapshot_file() {
         apply(&mut machine, puts.collect()).await.unwrap();
         let built = snapshot(&mut machine).await.snapshot;
         built.verify().unwrap();
-        assert_eq!(list(dir.path()), [1, 2]);
+        assert!((8..16).contains(&list(dir.path()).len()), "segments grow with their number");
         assert_retains(&reader, 1..=100);
         assert!(reader.shared.file_bytes() + reader.snapshot_bytes() < 1 << 20);
-        assert!(built.bytes.min(reader.bytes()).min(reader.used_bytes()) > CHANGE_SEGMENT_BYTES);
+        assert!(built.bytes.min(reader.bytes()).min(reader.used_bytes()) > 16 << 20);
         retain(&mut machine, 101, 0).await;
-        assert!(reader.has_outgrown_snapshot() && reader.bytes() > CHANGE_SEGMENT_BYTES);
+        assert!(reader.has_outgrown_snapshot() && reader.bytes() > 16 << 20);
+    });
+}
+
+#[test]
+fn storage_reduced_retention_reclaims_most_of_a_small_change_log() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        let value = "v".repeat(100_000);
+        let puts = (1..=30).map(|index| put(index, None, "k", &value));
+        apply(&mut machine, puts.collect()).await.unwrap();
+        machine.flush().await.unwrap();
+        assert!(reader.bytes() > 5 << 20);
+        retain_bytes(&mut machine, 31, 1 << 20).await;
+        reader.vacuum().await;
+        assert!(reader.bytes() < 3 << 20, "{}", reader.bytes());
     });
 }
 
@@ -248,15 +269,15 @@ fn storage_snapshot_that_keeps_a_mostly_expired_segment_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
         let (mut machine, reader) = open_state(dir.path());
+        reader.shared.throttle.space().set_alarm(true);
         let value = "v".repeat(100_000);
-        let puts = (1..=50).map(|index| put(index, None, "k", &value));
+        let puts = (1..=4).map(|index| put(index, None, "k", &value));
         apply(&mut machine, puts.collect()).await.unwrap();
         machine.flush().await.unwrap();
-        let command = Command::Retain(Retention { ms: u64::MAX, bytes: 1 });
-        apply(&mut machine, vec![proposal(51, None, command)]).await.unwrap();
-        assert!(snapshot(&mut machine).await.snapshot.bytes < 4 << 20);
+        retain_bytes(&mut machine, 5, 1).await;
+        snapshot(&mut machine).await;
         assert!(!reader.has_outgrown_snapshot());
-        retain(&mut machine, 52, 0).await;
+        retain(&mut machine, 6, 0).await;
         reader.vacuum().await;
         assert!(reader.has_outgrown_snapshot() && list(dir.path()) == [1]);
         snapshot(&mut machine).await;
