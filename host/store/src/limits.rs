@@ -358,7 +358,7 @@ pub const CHANGE_ROW_BYTES: usize = 64 << 10;
 
 /// Size at which a change log segment file is closed, for each segment that the shard already has.
 /// Disk space is reclaimed in whole segments, so a small change log needs small ones. With the
-/// default retention, they reach about 4 MiB.
+/// default retention, they reach 4 to 8 MiB.
 pub const CHANGE_SEGMENT_STEP_BYTES: u64 = 256 << 10;
 
 /// Smallest size at which a change log segment is closed. Each segment costs two fsyncs.

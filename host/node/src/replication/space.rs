@@ -4,8 +4,9 @@
 //! reserve = margin + the largest shard (a snapshot or vacuum) + twice the memtables (a flush)
 //! ```
 //!
-//! Guarantees that the alarm is raised below the reserve, and clears only well above it. Out of
-//! scope: acting on the alarm (`space_alarm.rs`, `compaction.rs`).
+//! Guarantees that the alarm is raised exactly while free space is below the reserve, which grows
+//! under the alarm so that it does not flap. Out of scope: acting on the alarm (`space_alarm.rs`,
+//! `compaction.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn alarm_clears_only_well_above_the_reserve() {
+    fn alarm_clears_only_well_above_the_level_that_raised_it() {
         assert_eq!(alarms(200, 10, [60, 59, 72, 73, 60]), [false, true, true, false, false]);
     }
 
