@@ -230,6 +230,9 @@ def soak(results):
     def size(it):
         return f"{it >> 20:,} MiB ({it / results['memory_limit']:.2f}x the limit)"
 
+    def ending(seconds):
+        return " under load" if seconds < results["seconds"] / 2 else ", which outlasted the load"
+
     periods, (before, after) = results["periods"], results["state_bytes"]
     low, middle, high = (number(it(run["rate"] for run in periods)) for it in (min, median, max))
     yield (
@@ -243,7 +246,7 @@ def soak(results):
         ("transactions", f"{results['commits']:,}"),
         (f"per second, median of {len(periods)} periods", f"{middle} ({low} to {high})"),
         ("slowest transaction", f"{max(it['max_ms'] for it in periods) / 1000:.1f} s"),
-        *((f"{name} under load", f"{it:.0f} s") for name, it in results["times"].items()),
+        *((f"{name}{ending(it)}", f"{it:.0f} s") for name, it in results["times"].items()),
     ])
     yield provenance(results)
 
