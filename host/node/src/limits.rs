@@ -364,8 +364,17 @@ pub const RECONCILE_IDLE_PASSES: u32 = 10;
 /// state.
 pub const CONCURRENT_MOVES_MAX: usize = 4;
 
-/// Maximum lag, in entries, for a replica to count as caught up during a membership change.
+/// Maximum lag, in entries, for a replica to count as caught up during a membership change. A
+/// snapshot that lags by more is replaced before a member is added.
 pub const CAUGHT_UP_LAG_MAX: u64 = 1000;
+
+/// How long a leader waits for a new snapshot before it adds a member anyway, in addition to the
+/// time that [`FRESH_SNAPSHOT_BYTES_PER_SECOND`] allows.
+pub const FRESH_SNAPSHOT_WAIT: Duration = Duration::from_secs(10);
+
+/// The slowest rate at which such a snapshot is expected to be built. Several concurrent snapshots
+/// share the I/O throttle.
+pub const FRESH_SNAPSHOT_BYTES_PER_SECOND: u64 = 2 << 20;
 
 /// Maximum number of voters in the system group. Five voters tolerate two failures, and more would
 /// only slow the group down. The other nodes are learners.

@@ -355,6 +355,27 @@ async fn cluster_is_reachable_despite_many_dead_nodes_in_the_ticket() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn cluster_new_replica_receives_a_fresh_snapshot_instead_of_a_long_log() {
+    const PUTS: u64 = 1_050;
+    let dir = tempfile::tempdir().unwrap();
+    let any = ([127, 0, 0, 1], 0);
+    let first = join::init(&dir.path().join("1"), any.into(), 1, 3).await.unwrap();
+    let text = std::fs::read_to_string(dir.path().join("1/ticket")).unwrap();
+    let ticket: Ticket = text.parse().unwrap();
+    let client = Client::connect(&text).await.unwrap();
+    for put in 0..PUTS {
+        client.put("k", put.to_string()).await.unwrap();
+    }
+    let directory = dir.path().join("2");
+    let second = join::join(&directory, any.into(), &ticket, Default::default()).await.unwrap();
+    join::wait_for_replicas(&ticket, second.node().id()).await.unwrap();
+    let status = second.node().shard_status(aspen_core::ids::ShardId::new(0)).unwrap();
+    assert!(status.snapshot.get() >= PUTS, "{status:?}");
+    second.stop().await;
+    first.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cluster_node_joins_votes_and_leaves() {
     let dir = tempfile::tempdir().unwrap();
     let any = ([127, 0, 0, 1], 0);

@@ -116,8 +116,12 @@ pub async fn reconcile(node: Weak<LocalNode>) {
         };
         let skipped = idle.filter(is_idle);
         let of_all = node.router().shards() * u16::from(skipped.is_none());
+        // A step that has not added its learner yet may be building a snapshot for it.
+        let is_preparing = |id| id != ShardId::SYSTEM && node.leads(id) && jobs.is_busy(id);
         let mut copying = match skipped {
-            None => node.replicas().filter(|replica| is_copied(&node, replica)).count(),
+            None => {
+                node.replicas().filter(|it| is_copied(&node, it) || is_preparing(it.id)).count()
+            }
             Some(_) => 0,
         };
         idle = Some(skipped.map_or((map.epoch, 0), |(epoch, passes)| (epoch, passes + 1)));

@@ -36,7 +36,7 @@ pub async fn reconfigure(
     }
     let me = node.id();
     let members = replica.members();
-    add_learners(map, replica, &wanted, &members).await?;
+    add_learners(node, map, replica, &wanted, &members).await?;
     let votes = |id: &NodeId| members.get(id).is_some_and(|(_, votes)| *votes);
     let is_near = |id: &NodeId| *id == me || replica.is_caught_up(*id);
     let new: BTreeSet<NodeId> = wanted.voters.iter().copied().filter(|id| !votes(id)).collect();
@@ -69,6 +69,7 @@ pub async fn reconfigure(
 
 /// Adds missing target members as learners.
 async fn add_learners(
+    node: &LocalNode,
     map: &PlacementMap,
     replica: &Replica,
     wanted: &TargetMembers,
@@ -82,6 +83,9 @@ async fn add_learners(
         let is_system = replica.id == ShardId::SYSTEM;
         if !is_system && !replica.net.peer(address).host(map.epoch).await {
             return Err(format!("{id} has not opened its replica yet"));
+        }
+        if !is_system && !node.space.status().is_alarmed {
+            replica.refresh_snapshot().await;
         }
         let learner = openraft::BasicNode::new(address);
         let added = replica.raft.add_learner(id.get(), learner, false).await;

@@ -3,11 +3,17 @@
 //! Raft guarantees that only entries covered by a snapshot are purged. Out of scope: log size
 //! limits (`replication/compaction.rs`).
 
+use std::time::Duration;
+
 use aspen_core::ids::NodeId;
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::WatchReceiver;
+use tokio::time::{Instant, sleep};
 
-use crate::limits::LOG_STATE_DIVISOR;
+use crate::limits::{
+    CAUGHT_UP_LAG_MAX, FRESH_SNAPSHOT_BYTES_PER_SECOND, FRESH_SNAPSHOT_WAIT, LOG_CHECK_INTERVAL,
+    LOG_STATE_DIVISOR,
+};
 use crate::replica::parts::Replica;
 
 /// The sizes of a replica's log and state, in bytes.
@@ -56,6 +62,24 @@ impl Replica {
         self.reader.want_snapshot();
         // This fails only if the Raft group has stopped.
         let _ = self.raft.trigger().snapshot().await;
+    }
+
+    /// Prepares for a new member, which would otherwise run every call since an old snapshot again,
+    /// about as slowly as this replica runs new ones. Gives up if the snapshot takes too long.
+    pub async fn refresh_snapshot(&self) {
+        let applied = self.reader.applied();
+        let is_fresh = || self.snapshot_index() + CAUGHT_UP_LAG_MAX >= applied;
+        if is_fresh() {
+            return;
+        }
+        let copying = self.reader.used_bytes() / FRESH_SNAPSHOT_BYTES_PER_SECOND;
+        let deadline = Instant::now() + FRESH_SNAPSHOT_WAIT + Duration::from_secs(copying);
+        while !is_fresh() && Instant::now() < deadline {
+            self.begin_snapshot().await;
+            sleep(LOG_CHECK_INTERVAL).await;
+        }
+        // Raft sends its snapshot only if the log is incomplete. This fails only if it has stopped.
+        let _ = self.raft.trigger().purge_log(0).await;
     }
 
     /// Asks Raft to purge entries covered by the snapshot until about `bytes` of them remain.
