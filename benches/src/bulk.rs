@@ -47,7 +47,7 @@ async fn fill<const N: usize>(
     key: fn(u64) -> [u8; 16],
     value: fn(u64) -> [u8; N],
 ) -> Result<String, Failure> {
-    let router = *client.router();
+    let router = client.router();
     let mut shards = vec![vec![]; usize::from(router.shards())];
     (0..keys).for_each(|it| shards[usize::from(router.shard(&key(it)).get())].push(it));
     let write = |numbers: Vec<u64>| {

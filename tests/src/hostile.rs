@@ -193,7 +193,7 @@ impl Hostile {
             0 => Operation::Get(key),
             1 => WriteOp::Delete { key }.into(),
             2 => WriteOp::Expire { key, expiry }.into(),
-            3 => Operation::Grant { ttl_ms },
+            3 => Operation::Grant { ttl_ms, anchor: None },
             4 => Operation::KeepAlive(lease),
             5 => Operation::Revoke(lease),
             _ => WriteOp::Set { key, value, expiry }.into(),

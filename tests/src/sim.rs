@@ -47,6 +47,7 @@ mod plan;
 mod relapse;
 mod removal;
 mod reroute;
+mod reshard;
 mod run;
 mod running_nodes;
 pub mod scale;

@@ -401,8 +401,30 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::IgnoreRollback => "--scenario rollback",
         Bug::IgnorePeerSpace => "--scenario space",
         Bug::UnboundedApplyLag | Bug::TransferBeforeApply => "--scenario lag",
+        _ => reshard_conditions(bug),
+    }
+}
+
+/// Returns the arguments for a bug that needs a reshard.
+fn reshard_conditions(bug: Bug) -> &'static str {
+    match bug {
+        Bug::LateImport | Bug::ImportAfterSwitch | Bug::SkipChanges => {
+            "--reshards true --workload counters --workload watches --loss 0.05"
+        }
+        Bug::OwnRevisions | Bug::ShowHidden | Bug::NoSweep | Bug::WatchWithoutBarrier => {
+            "--reshards true --workload watches"
+        }
+        Bug::KeepHorizon => "--reshards true --workload transactions --workload numbers",
+        Bug::ExpireWhenSealed => "--reshards true --workload leases --workload watches",
+        Bug::ReadWhenSealed => "--reshards true --workload registers --loss 0.05",
+        Bug::SwitchWithPrepares => "--reshards true --workload branches",
         _ => network_conditions(bug),
     }
+}
+
+#[test]
+fn simulation_reshards_uphold_every_invariant() {
+    Simulator::build().must_pass(&["--reshards true"], CROSS_SHARD_SEEDS);
 }
 
 /// Returns the arguments for a bug that needs a particular network.

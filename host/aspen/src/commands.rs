@@ -28,6 +28,7 @@ pub mod build;
 pub mod calls;
 pub mod changes;
 pub mod client_gen;
+pub mod reshard;
 pub mod cluster;
 pub mod components;
 pub mod dev;

@@ -101,7 +101,7 @@ pub fn statement(operation: &Operation) -> (&'static str, String) {
         Operation::Write(WriteOp::Set { key, .. }) => ("set", word_of(key)),
         Operation::Write(WriteOp::Delete { key }) => ("delete", word_of(key)),
         Operation::Write(WriteOp::Expire { key, .. }) => ("expire", word_of(key)),
-        Operation::Grant { ttl_ms } => ("grant", format!("ttl {}", print_ms(*ttl_ms))),
+        Operation::Grant { ttl_ms, .. } => ("grant", format!("ttl {}", print_ms(*ttl_ms))),
         Operation::KeepAlive(lease) => ("keepalive", lease.to_string()),
         Operation::Revoke(lease) => ("revoke", lease.to_string()),
     }

@@ -206,7 +206,7 @@ impl Words {
             }
             "grant" => {
                 self.keyword("ttl")?;
-                Operation::Grant { ttl_ms: self.ttl()? }
+                Operation::Grant { ttl_ms: self.ttl()?, anchor: None }
             }
             "keepalive" => Operation::KeepAlive(self.lease()?),
             "revoke" => Operation::Revoke(self.lease()?),
@@ -322,8 +322,8 @@ mod tests {
             ("expire a keep", expire(Expiry::Keep)),
             ("expire a ttl 5m", expire(Expiry::After(300_000))),
             ("expire a lease 0:1", expire(Expiry::Lease(lease("0:1")))),
-            ("grant ttl 1s500ms", Operation::Grant { ttl_ms: 1_500 }),
-            ("grant ttl 1d", Operation::Grant { ttl_ms: 86_400_000 }),
+            ("grant ttl 1s500ms", Operation::Grant { ttl_ms: 1_500, anchor: None }),
+            ("grant ttl 1d", Operation::Grant { ttl_ms: 86_400_000, anchor: None }),
             ("keepalive 7:2", Operation::KeepAlive(lease("7:2"))),
             ("revoke l4", Operation::Revoke(lease("l4"))),
         ] {

@@ -43,6 +43,9 @@ pub struct Segment {
     /// The file that holds the leases not saved by an earlier segment in the same run of the backup
     /// process.
     pub leases: Option<Part>,
+    /// The reshards up to `until`, oldest first: the first commit time and the shard count.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reshards: Vec<(u64, u16)>,
     /// The catalog at the end of the segment, with undo records for changes since `after`.
     #[serde(flatten)]
     pub functions: Functions,

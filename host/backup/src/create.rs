@@ -65,17 +65,38 @@ pub(crate) async fn create_with(
     progress: impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
     let cluster = client.admin().cluster().await?.cluster;
+    let _lock = files.lock()?;
+    loop {
+        // A backup has the shards of one layout, so it starts again after a reshard.
+        let pinned = client.pinned();
+        match create_routed(&pinned, cluster, files, rate, fallback, &progress).await {
+            Err(_) if pinned.router() != client.router() => {}
+            made => return made,
+        }
+    }
+}
+
+async fn create_routed(
+    client: &Client,
+    cluster: u128,
+    files: &Files,
+    rate: Option<u64>,
+    fallback: Fallback,
+    progress: &impl Fn(Totals),
+) -> Result<Manifest, BackupError> {
     let has_history =
         client.admin().change_logs().await?.iter().all(|(_, log)| log.retention.is_on());
-    let (_lock, mut files) = (files.lock()?, files.clone());
+    let mut files = files.clone();
     if let Some(started) = Manifest::read_pending(&files)? {
         let is_same = started.cluster == format!("{cluster:032x}");
         ensure!(is_same, OtherClusterSnafu { path: files.directory() });
         files = files.continued(&started.recipients)?;
         let is_lost = |part: &Part| part.ensure_exists(&files).is_err();
-        let is_resumable = has_history && !started.content.is_empty();
+        let is_resumable = has_history
+            && !started.content.is_empty()
+            && started.shards == client.router().shards();
         if is_resumable && !started.content.values().flat_map(ShardContent::parts).any(is_lost) {
-            match finish(client, &files, started, rate, &progress).await {
+            match finish(client, &files, started, rate, progress).await {
                 Err(error) if is_history_unavailable(&error) => {}
                 made => return made,
             }
@@ -83,13 +104,13 @@ pub(crate) async fn create_with(
     }
     if has_history {
         let manifest = begin(client, &files, cluster, true).await?;
-        match finish(client, &files, manifest, rate, &progress).await {
+        match finish(client, &files, manifest, rate, progress).await {
             Err(error) if fallback == Fallback::SnapshotRead && is_history_unavailable(&error) => {}
             made => return made,
         }
     }
     let manifest = begin(client, &files, cluster, false).await?;
-    finish_from_view(client, &files, manifest, rate, &progress).await
+    finish_from_view(client, &files, manifest, rate, progress).await
 }
 
 /// Returns true if a historical read has failed permanently. Writes from any client can cause such
@@ -98,6 +119,7 @@ fn is_history_unavailable(error: &BackupError) -> bool {
     let BackupError::Request { source } = error else { return false };
     // A shard rejects a timestamp that is far ahead of its own, or has too many changes after it.
     matches!(source.kind(), ErrorKind::Compacted | ErrorKind::InvalidArgument)
+        || source.is_resharded()
 }
 
 /// Saves the catalog as of the manifest's timestamp.
@@ -133,7 +155,7 @@ async fn finish_from_view(
     // A view expires within minutes, so the copy is not throttled unless the operator sets a rate
     // limit.
     let throttle = Throttle::new(client, rate.or(Some(u64::MAX)));
-    let router = *client.router();
+    let router = client.router();
     let mut shards: Vec<_> =
         (0..manifest.shards).map(|shard| ShardCopy::new(files, shard)).collect();
     while let Some(items) = scan.next_page().await.context(NoHistorySnafu)? {

@@ -12,6 +12,11 @@ use aspen_protocol::exact_time;
 #[derive(Debug, Snafu)]
 #[snafu(visibility(pub(crate)))]
 pub enum BackupError {
+    #[snafu(display(
+        "the cluster was resharded after the latest full backup, so their records cannot be \
+         compared: wait for the next full backup"
+    ))]
+    Resharded,
     /// Reading or writing failed.
     #[snafu(display("cannot {what} {}: {source}", path.display()))]
     Io {

@@ -20,6 +20,7 @@ use aspen_client::{
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::LeaseId;
+use aspen_core::placement::ShardRouter;
 use futures::future::{FutureExt, Shared};
 use snafu::{ResultExt, ensure};
 use tokio::time::{Instant, sleep, timeout};
@@ -144,7 +145,7 @@ struct Progress {
 }
 
 /// Takes a full backup whenever the chain of segments has no base backup or the latest base backup
-/// is too old or corrupt. Prunes expired data in between.
+/// is too old, is corrupt or precedes a reshard. Prunes expired data in between.
 async fn keep_base(
     client: &Client,
     files: &Files,
@@ -172,7 +173,10 @@ async fn keep_base(
         let newest = newest.filter(|time| progress.corrupt_base.get() != Some(*time));
         progress.base.set(newest);
         let age = newest.map(|time| progress.time.get().saturating_sub(time));
-        let is_due = age.is_none_or(|age| age >= millis(options.base_interval));
+        // Only a restore from a later full backup keeps the revisions and lease IDs.
+        let resharded = client.layouts().last().map_or(0, |layout| layout.time.get());
+        let is_due =
+            age.is_none_or(|age| age >= millis(options.base_interval)) || newest < Some(resharded);
         match since.filter(|_| is_due) {
             Some(since) => match base(client, files, since, options, report).await {
                 Ok(manifest) => progress.base.set(Some(manifest.time)),
@@ -279,6 +283,8 @@ struct Follower<'a> {
     /// leases.
     private: BTreeMap<ShardId, LeaseId>,
     shared: BTreeSet<LeaseId>,
+    /// The layout under which those leases were listed.
+    router: ShardRouter,
 }
 
 impl Follower<'_> {
@@ -294,7 +300,7 @@ impl Follower<'_> {
         let number = numbers(&files)?.last().copied().unwrap_or(0);
         let last = Segment::read(&files, number).ok().filter(|_| !progress.is_broken.get());
         let from = |from| client.watch(KeyRange::backed_up(), WatchOptions::default().from(from));
-        let (functions, private, shared) = Default::default();
+        let (functions, private, shared, router) = Default::default();
         if let Some((token, last)) = last.and_then(|last| Some((last.token.parse().ok()?, last))) {
             let is_expired = is_injected(Bug::ForgetStart);
             match from(if is_expired { WatchFrom::Now } else { WatchFrom::Token(token) }).await {
@@ -302,7 +308,16 @@ impl Follower<'_> {
                 watch => {
                     let watch = watch?;
                     progress.since.set(Some(Timestamp::default()));
-                    return Ok(Follower { client, files, watch, last, functions, private, shared });
+                    return Ok(Follower {
+                        client,
+                        files,
+                        watch,
+                        last,
+                        functions,
+                        private,
+                        shared,
+                        router,
+                    });
                 }
             }
         }
@@ -312,7 +327,7 @@ impl Follower<'_> {
         let last = Segment { recipients: files.recipients(), ..first };
         progress.since.set(Some(since));
         progress.is_broken.set(false);
-        Ok(Follower { client, files, watch, last, functions, private, shared })
+        Ok(Follower { client, files, watch, last, functions, private, shared, router })
     }
 
     /// Saves segments periodically until the chain is broken. Saves a final segment when `stop`
@@ -363,8 +378,10 @@ impl Follower<'_> {
         let leases = self.leases(number, mark.time).await?;
         let token = self.watch.token().to_string();
         let until = mark.time.get();
+        let reshards = self.client.layouts().into_iter().skip(1);
+        let reshards = reshards.map(|it| (it.time.get(), it.router.shards())).collect();
         let is_quiet = changes.is_empty() && leases.is_none() && functions == self.functions;
-        let last = self.last.clone();
+        let last = Segment { reshards, ..self.last.clone() };
         self.last = if is_quiet && !last.token.is_empty() {
             // Extend the last segment.
             Segment { until, token, ..last }
@@ -384,9 +401,27 @@ impl Follower<'_> {
     async fn leases(&mut self, number: u64, time: Timestamp) -> Result<Option<Part>, BackupError> {
         let mut file = None;
         let mut shared = BTreeSet::new();
-        for shard in self.client.router().all() {
+        let (client, known) = (self.client, (self.router, &self.private));
+        let lists = client.rerouting(|client| async move {
+            let mut lists = vec![];
+            for shard in client.router().all() {
+                let last = known.1.get(&shard).filter(|_| known.0 == client.router());
+                lists.push((
+                    shard,
+                    client.leases().list(shard, last.copied().unwrap_or_default()).await?.1,
+                ));
+            }
+            Ok((client.router(), lists))
+        });
+        let (router, lists) = lists.await?;
+        // A reshard moves leases, and gives those of TTLs other ids.
+        if std::mem::replace(&mut self.router, router) != router {
+            self.private.clear();
+            self.shared.clear();
+        }
+        for (shard, leases) in lists {
             let last = self.private.entry(shard).or_default();
-            for lease in self.client.leases().list(shard, *last).await?.1 {
+            for lease in leases {
                 // Leases with a shard in their ID are listed last, regardless of the cursor.
                 let is_known = match lease.lease.shard() {
                     Some(_) => shared.insert(lease.lease) && self.shared.contains(&lease.lease),

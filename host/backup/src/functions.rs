@@ -33,11 +33,15 @@ pub async fn copy(
     listed.quotas =
         client.admin().quotas().await?.into_iter().map(|it| (it.prefix, it.limit)).collect();
     // Read the catalog logs last, so that they cover any changes made during the listing.
-    let logs = client.router().all().map(|shard| async move {
-        let changes = client.admin().catalog_log(shard, after).await?.into_iter();
-        Ok::<_, Error>(changes.filter_map(move |change| Undo::new(shard, change)))
+    let logs = client.rerouting(|client| async move {
+        let client = &client;
+        let log = |shard| async move {
+            let changes = client.admin().catalog_log(shard, after).await?.into_iter();
+            Ok::<_, Error>(Vec::from_iter(changes.filter_map(|change| Undo::new(shard, change))))
+        };
+        try_join_all(Vec::from_iter(client.router().all().map(log))).await
     });
-    listed.undo = try_join_all(logs).await?.into_iter().flatten().collect();
+    listed.undo = logs.await?.into_iter().flatten().collect();
     listed.undo.sort_by_key(|undo| undo.time);
     for hash in listed.mentioned().cloned().collect::<BTreeSet<_>>() {
         let name = component_file(&hash);

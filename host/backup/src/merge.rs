@@ -135,7 +135,7 @@ pub type PartSink = Box<dyn Fn(ShardId, RestoredPart) -> bool + Send>;
 pub struct Reader {
     restore_point: RestorePoint,
     router: ShardRouter,
-    /// True if the new cluster has the same number of shards as the original.
+    /// True if the new cluster has the layout of both the full backup and all its changes.
     is_same: bool,
     /// The new cluster's starting counters.
     floors: Floors,
@@ -160,7 +160,8 @@ impl Reader {
         floors: Floors,
         sink: PartSink,
     ) -> Reader {
-        let is_same = router.shards() == restore_point.manifest.shards;
+        let is_same =
+            router.shards() == restore_point.manifest.shards && !restore_point.spans_reshard();
         let ends = HashMap::new();
         let (leases, next_lease, renumbered, parts, read) = Default::default();
         Reader {
@@ -356,5 +357,12 @@ fn image(lease: &LeaseEntry) -> LeaseImage {
     let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = *lease;
     let left_ms = if is_private { left_ms } else { ttl_ms };
     let left_ms = if is_injected(Bug::EndLeases) { 0 } else { left_ms };
-    LeaseImage { lease, ttl_ms, due: RestoredPart::DUE.after(left_ms), is_private, owner }
+    LeaseImage {
+        lease,
+        ttl_ms,
+        due: RestoredPart::DUE.after(left_ms),
+        is_private,
+        owner,
+        anchor: None,
+    }
 }

@@ -51,7 +51,7 @@ pub struct LeaseEntry {
 impl LeaseEntry {
     /// Describes a lease as of `time`.
     pub fn new(lease: &LeaseImage, time: Timestamp) -> LeaseEntry {
-        let LeaseImage { lease, ttl_ms, due, is_private, owner } = *lease;
+        let LeaseImage { lease, ttl_ms, due, is_private, owner, anchor: _ } = *lease;
         LeaseEntry { lease, ttl_ms, left_ms: due.since(time), is_private, owner }
     }
 

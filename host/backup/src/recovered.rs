@@ -38,7 +38,7 @@ pub fn save_recovered(
         let revision = recovered.state.header().revision;
         let content = recovered.state.read(|view, resident| {
             list(view, resident, files, &mut listed)?;
-            let leases = Some(save_leases(files, shard, resident.leases.all(), time)?);
+            let leases = Some(save_leases(files, shard, resident.leases.visible(), time)?);
             let records = save_records(view, files, shard, &progress)?;
             Ok(ShardContent { leases, ..records.finish(revision)? })
         });

@@ -87,9 +87,15 @@ impl Restorable {
         self.restore_point.time
     }
 
-    /// Returns the number of shards in the cluster that was backed up.
+    /// Returns the number of shards that the cluster had at the restore time.
     pub fn shards(&self) -> u16 {
-        self.restore_point.manifest.shards
+        self.restore_point.shards()
+    }
+
+    /// True if the cluster was resharded after the full backup. The restored records then get new
+    /// revisions and lease IDs, as they do in a restore to another shard count.
+    pub fn spans_reshard(&self) -> bool {
+        self.restore_point.spans_reshard()
     }
 
     /// Describes how the restored cluster will differ from the original at the restore time.
@@ -114,6 +120,7 @@ impl Restorable {
 
     /// Reads the records as a restore does, and returns their size and hash.
     pub fn hash(self) -> Result<(Totals, RecordsHash), BackupError> {
+        ensure!(!self.spans_reshard(), ReshardedSnafu);
         let (files, _) = &self.restore_point.functions;
         let mut components = self.functions.components.iter();
         components.try_for_each(|hash| functions::read_component(files, hash).map(drop))?;

@@ -35,6 +35,26 @@ pub struct RestorePoint {
     pub functions: (Files, Functions),
 }
 
+impl RestorePoint {
+    /// Returns the last reshard between the full backup and the restore time, if any.
+    fn reshard(&self) -> Option<(u64, u16)> {
+        let all = self.segments.first().map_or(&[][..], |newest| &newest.reshards);
+        all.iter()
+            .copied()
+            .rfind(|(time, _)| (self.manifest.time + 1..=self.time.get()).contains(time))
+    }
+
+    /// True if the shard count changed between the full backup and the restore time.
+    pub fn spans_reshard(&self) -> bool {
+        self.reshard().is_some()
+    }
+
+    /// Returns the number of shards at the restore time.
+    pub fn shards(&self) -> u16 {
+        self.reshard().map_or(self.manifest.shards, |(_, shards)| shards)
+    }
+}
+
 /// A full backup's directory and manifest.
 pub type Base = (Files, Manifest);
 

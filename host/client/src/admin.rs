@@ -4,6 +4,7 @@ mod access;
 mod placement;
 mod profile;
 mod quotas;
+mod reshard;
 mod retention;
 mod verify;
 
@@ -16,6 +17,7 @@ use crate::handles::Admin;
 
 pub use profile::Profiles;
 pub use quotas::QuotaUsage;
+pub use reshard::{ReshardPlan, ReshardProgress, ReshardSpace};
 pub use verify::{ReplicaVerification, ShardVerification, VerificationError, VerifyProgress};
 
 impl Admin<'_> {

@@ -4,6 +4,7 @@
 //! each feature has its own module. Clones share one link and its sessions.
 
 mod paths;
+pub(crate) mod layouts;
 pub(crate) mod requests;
 mod routes;
 pub(crate) mod idempotency;
@@ -16,9 +17,11 @@ use std::time::Duration;
 
 use aspen_core::access::is_audit_range;
 use aspen_core::error_text::text_of;
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LeaseId, ShardId};
 use aspen_core::key::{Key, KeyRange};
+use aspen_core::limits::SHARDS_MAX;
 use aspen_core::placement::{ShardRouter, is_table_key};
+use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::transaction::Fingerprint;
 use aspen_net::{IrohConfig, IrohTransport, PeerAddr, Relay, Ticket, Transport};
 use tokio::time::timeout;
@@ -52,16 +55,20 @@ pub struct Client {
     is_forced: bool,
     /// The idempotency key of writes, and its retention in milliseconds.
     idempotency: Option<Arc<(Fingerprint, u64)>>,
+    /// The layout that this handle keeps after a reshard.
+    pinned: Option<ShardRouter>,
 }
 
 struct Inner {
     link: Arc<Link>,
     forwarding: Forwarding,
     feeds: Arc<Feeds>,
-    router: ShardRouter,
     cluster: u128,
     routes: Routes,
-    sessions: BTreeMap<ShardId, Sessions>,
+    /// The sessions of each possible shard, and then those of the system group.
+    sessions: Vec<Sessions>,
+    /// The shards of the leases that a reshard has moved.
+    moved_leases: Mutex<BTreeMap<LeaseId, ShardId>>,
     /// The socket that this client owns. It is closed when the client is closed.
     socket: Option<Arc<IrohTransport>>,
 }
@@ -164,18 +171,17 @@ impl Client {
             ErrorKind::Unavailable => error.context("cannot reach the cluster"),
             _ => error,
         })?;
-        let router = info.placement.router().ok_or_else(Error::protocol)?;
-        link.set_layout(router.layout());
-        let shards = router.all().chain([ShardId::SYSTEM]);
-        let sessions = shards.map(|shard| (shard, Sessions::default())).collect();
+        info.placement.router().ok_or_else(Error::protocol)?;
+        let sessions = (0..=SHARDS_MAX).map(|_| Sessions::default()).collect();
         Ok(Client {
             is_forced: false,
             idempotency: None,
+            pinned: None,
             inner: Arc::new(Inner {
                 link: link.into(),
                 forwarding,
                 feeds: Arc::default(),
-                router,
+                moved_leases: Mutex::default(),
                 cluster: info.cluster,
                 routes: Routes::default(),
                 sessions,
@@ -250,9 +256,8 @@ impl Client {
         self.inner.cluster
     }
 
-    /// Returns the router that maps keys to this cluster's shards.
-    pub fn router(&self) -> &ShardRouter {
-        &self.inner.router
+    pub(crate) fn moved_leases(&self) -> MutexGuard<'_, BTreeMap<LeaseId, ShardId>> {
+        self.inner.moved_leases.lock()
     }
 
     /// Returns the shards that may hold keys in a range.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use aspen_core::error_text::text_of;
 use aspen_core::function::GuestFault;
-use aspen_core::ids::{Fuel, NameError, Revision, ShardId};
+use aspen_core::ids::{Fuel, LayoutId, NameError, Revision, ShardId};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{BuildError, ConflictError};
 use aspen_core::val::{Val, ValError};
@@ -48,6 +48,8 @@ struct Inner {
     shard: Option<ShardId>,
     /// True if a node may have executed the request.
     is_ambiguous: bool,
+    /// True if a reshard interrupted an operation that had already had an effect.
+    is_partial: bool,
 }
 
 #[derive(Clone)]
@@ -148,8 +150,33 @@ impl Error {
         self.0.shard
     }
 
+    /// Returns true if the request was routed by an outdated shard layout, and had no effect. Only
+    /// a [pinned](crate::Client::pinned) client returns such errors; others reroute.
+    pub fn is_resharded(&self) -> bool {
+        self.current_layout().is_some()
+    }
+
+    pub(crate) fn current_layout(&self) -> Option<LayoutId> {
+        match self.0.detail {
+            Detail::Reply(ErrorReply::WrongLayout { current })
+            | Detail::Refusal(Refusal::WrongLayout { current }) => Some(current),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_partial(&self) -> bool {
+        self.0.is_partial
+    }
+
     fn detailed(kind: ErrorKind, message: String, detail: Detail) -> Self {
-        Self(Box::new(Inner { kind, message, detail, shard: None, is_ambiguous: false }))
+        Self(Box::new(Inner {
+            kind,
+            message,
+            detail,
+            shard: None,
+            is_ambiguous: false,
+            is_partial: false,
+        }))
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -252,8 +279,13 @@ impl Error {
     }
 
     /// Classifies the error of one step in an operation whose earlier steps may have been applied.
-    pub(crate) fn partial_if(self, is_partial: bool) -> Self {
+    pub(crate) fn partial_if(mut self, is_partial: bool) -> Self {
         if !is_partial {
+            return self;
+        }
+        // The operation starts again, and is classified when it ends.
+        if self.is_resharded() {
+            (self.0.kind, self.0.is_partial) = (ErrorKind::OutcomeUnknown, true);
             return self;
         }
         Self::new(ErrorKind::OutcomeUnknown, format!("operation was partially applied: {self}"))

@@ -97,11 +97,15 @@ impl Client {
         if keys.is_empty() {
             return Err(Error::invalid("key list is empty"));
         }
-        match at.historical() {
-            // Box this future because it is large and rarely needed.
-            Some(_) => Box::pin(self.read_historical(keys, at)).await,
-            None => self.read(keys, at.consistency()).await,
-        }
+        let keys = &keys;
+        self.rerouting(|client| async move {
+            match at.historical() {
+                // Box this future because it is large and rarely needed.
+                Some(_) => Box::pin(client.read_historical(keys.clone(), at)).await,
+                None => client.read(keys.clone(), at.consistency()).await,
+            }
+        })
+        .await
     }
 
     async fn read_historical(&self, keys: Vec<Key>, at: ReadAt) -> Result<Records, Error> {

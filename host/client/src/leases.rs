@@ -2,18 +2,24 @@
 
 use std::time::Duration;
 
-use aspen_core::ids::{LeaseId, ShardId, Timestamp};
+use aspen_core::ids::{LayoutId, LeaseId, ShardId, Timestamp};
+use aspen_core::placement::tag_hash;
 use aspen_core::state::LeaseImage;
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact};
 use aspen_protocol::{LeaseInfo, request};
 
 use crate::arguments::to_key;
+use crate::client::Client;
 use crate::error::Error;
 use crate::handles::Leases;
+
+/// Maximum number of moved leases whose shards a client remembers.
+const MOVED_LEASES_MAX: usize = 65_536;
 
 /// A lease on one shard. Only keys on that shard can be attached to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
+    /// The shard that granted the lease. A reshard may move it.
     pub shard: ShardId,
     /// The lease id, which includes the shard, for example `7:2`.
     pub id: LeaseId,
@@ -53,10 +59,11 @@ impl Leases<'_> {
     /// # Errors
     /// `InvalidArgument` if the TTL is out of range.
     pub async fn grant(self, near: impl AsRef<[u8]>, ttl: Duration) -> Result<Lease, Error> {
-        let shard = self.client.router().shard(to_key(near)?.as_bytes());
-        let grant = Operation::Grant { ttl_ms: millis(ttl) };
-        match self.lease_operation(shard, grant).await? {
-            OperationResult::Granted { lease } => Ok(Lease { shard, id: lease }),
+        let anchor = Some(tag_hash(to_key(near)?.as_bytes()));
+        match self.lease_operation(Operation::Grant { ttl_ms: millis(ttl), anchor }).await? {
+            OperationResult::Granted { lease } => {
+                Ok(Lease { shard: lease.shard().unwrap_or_default(), id: lease })
+            }
             _ => Err(Error::bad_outcome()),
         }
     }
@@ -66,7 +73,7 @@ impl Leases<'_> {
     /// # Errors
     /// `NotFound` if the lease has expired or was revoked.
     pub async fn keep_alive(self, lease: Lease) -> Result<Timestamp, Error> {
-        match self.lease_operation(lease.shard, Operation::KeepAlive(lease.id)).await? {
+        match self.lease_operation(Operation::KeepAlive(lease.id)).await? {
             OperationResult::KeptAlive { due } => Ok(due),
             _ => Err(Error::bad_outcome()),
         }
@@ -77,7 +84,7 @@ impl Leases<'_> {
     /// # Errors
     /// `NotFound` if the lease has expired or was revoked.
     pub async fn revoke(self, lease: Lease) -> Result<u64, Error> {
-        match self.lease_operation(lease.shard, Operation::Revoke(lease.id)).await? {
+        match self.lease_operation(Operation::Revoke(lease.id)).await? {
             OperationResult::Revoked { keys } => Ok(keys),
             _ => Err(Error::bad_outcome()),
         }
@@ -85,8 +92,19 @@ impl Leases<'_> {
 
     /// Returns a lease's remaining time and keys, or `None` if it no longer exists.
     pub async fn get(self, lease: Lease) -> Result<Option<LeaseInfo>, Error> {
-        let request = request::Lease { shard: lease.shard, lease: lease.id };
-        self.client.send(lease.shard, request).await
+        let lease = lease.id;
+        self.client
+            .rerouting(|client| async move {
+                let get = || {
+                    let shard = client.lease_shard(lease).unwrap_or_default();
+                    client.send(shard, request::Lease { shard, lease })
+                };
+                match get().await? {
+                    None if client.find_lease(lease).await? => get().await,
+                    info => Ok(info),
+                }
+            })
+            .await
     }
 
     /// Returns a shard's leases with ids above `after`, including those that implement TTLs, and a
@@ -108,13 +126,32 @@ impl Leases<'_> {
         }
     }
 
-    async fn lease_operation(
-        self,
-        shard: ShardId,
-        operation: Operation,
-    ) -> Result<OperationResult, Error> {
+    async fn lease_operation(self, operation: Operation) -> Result<OperationResult, Error> {
         let transact = Transact { then: vec![operation], ..Transact::default() };
-        let mut committed = self.client.commit_on(shard, transact).await?;
-        committed.results.pop().ok_or_else(Error::bad_outcome)
+        self.client.commit(transact).await?.results.pop().ok_or_else(Error::bad_outcome)
+    }
+}
+
+impl Client {
+    /// Returns the shard that probably has a lease.
+    pub(crate) fn lease_shard(&self, lease: LeaseId) -> Option<ShardId> {
+        let shard = self.moved_leases().get(&lease).copied().or(lease.shard())?;
+        Some(if self.router().has(shard) { shard } else { ShardId::new(0) })
+    }
+
+    /// Looks for a lease that is not on its probable shard. Returns true if a reshard has moved it.
+    pub(crate) async fn find_lease(&self, lease: LeaseId) -> Result<bool, Error> {
+        if self.router().layout() == LayoutId::FIRST {
+            return Ok(false);
+        }
+        let all = self.read_all_shards(|shard| request::Lease { shard, lease }).await?;
+        let found = all.into_iter().find_map(|(shard, info)| info.map(|_| shard));
+        let mut moved = self.moved_leases();
+        if moved.len() >= MOVED_LEASES_MAX {
+            moved.pop_first();
+        }
+        moved.remove(&lease);
+        moved.extend(found.map(|shard| (lease, shard)));
+        Ok(found.is_some())
     }
 }

@@ -82,7 +82,8 @@ mod store;
 pub mod typed;
 
 pub use admin::{
-    Profiles, QuotaUsage, ReplicaVerification, ShardVerification, VerificationError, VerifyProgress,
+    Profiles, QuotaUsage, ReplicaVerification, ReshardPlan, ReshardProgress, ReshardSpace,
+    ShardVerification, VerificationError, VerifyProgress,
 };
 pub use aspen_core::access::{
     AUDIT_PREFIX, AccessChange, AccessList, AuditEvent, AuditKind, Permission, Policy, Principal,

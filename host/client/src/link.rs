@@ -20,14 +20,15 @@ mod tests;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{CodecError, encode};
 use aspen_core::entry::{Outcome, OutcomeKind};
 use aspen_core::ids::{LayoutId, ShardId, Timestamp};
-use aspen_core::sync::{Mutex, MutexGuard};
+use aspen_core::placement::{ShardLayout, ShardRouter};
+use aspen_core::sync::{Mutex, MutexGuard, RwLock};
 use aspen_net::limits::BULK_BYTES_MIN;
 use aspen_net::{Backoff, PeerAddr, Purpose, Transport};
 use aspen_protocol::batch::decode_responses;
@@ -53,8 +54,10 @@ pub struct Link {
     leader_lookup: tokio::sync::Mutex<()>,
     /// The latest entry time seen in a response.
     time: AtomicU64,
-    /// The layout by which the client routes its requests.
-    layout: AtomicU32,
+    /// The cluster's shard layouts, oldest first.
+    layouts: RwLock<Vec<ShardLayout>>,
+    /// Held by the request that looks up a new layout on behalf of all waiters.
+    pub layout_lookup: tokio::sync::Mutex<()>,
     is_closed: AtomicBool,
     timeout: Duration,
     attempt: Duration,
@@ -148,8 +151,19 @@ impl Link {
         attempt: Duration,
     ) -> Self {
         let table = Mutex::new(RoutingTable::new(nodes));
-        let (batches, leader_lookup, time, layout, is_closed) = Default::default();
-        Self { transport, table, batches, leader_lookup, time, layout, is_closed, timeout, attempt }
+        let (batches, leader_lookup, time, layouts, layout_lookup, is_closed) = Default::default();
+        Self {
+            transport,
+            table,
+            batches,
+            leader_lookup,
+            time,
+            layouts,
+            layout_lookup,
+            is_closed,
+            timeout,
+            attempt,
+        }
     }
 
     /// Makes all subsequent requests fail.
@@ -161,18 +175,32 @@ impl Link {
         self.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Encodes a request with the latest entry time that the client has seen.
+    /// Encodes a request that does not depend on the layout.
     pub fn encode(&self, request: &Request) -> Bytes {
-        encode(&Timed { time: self.latest_time(), layout: self.layout(), message: request })
+        self.encode_routed(self.router().layout(), request)
     }
 
-    /// Sets the layout that requests name. It must be the layout of the client's router.
-    pub fn set_layout(&self, layout: LayoutId) {
-        self.layout.store(layout.get(), Ordering::Relaxed);
+    /// Encodes a request with the latest entry time that the client has seen.
+    fn encode_routed(&self, layout: LayoutId, request: &Request) -> Bytes {
+        encode(&Timed { time: self.latest_time(), layout, message: request })
     }
 
-    fn layout(&self) -> LayoutId {
-        LayoutId::new(self.layout.load(Ordering::Relaxed))
+    /// Returns the router of the latest known layout.
+    pub fn router(&self) -> ShardRouter {
+        self.layouts.read().last().map(|it| it.router).unwrap_or_default()
+    }
+
+    /// Returns the known layouts, oldest first.
+    pub fn layouts(&self) -> Vec<ShardLayout> {
+        self.layouts.read().clone()
+    }
+
+    /// Adopts the layouts of a map. The list only ever grows.
+    fn learn_layouts(&self, info: &ClusterInfo) {
+        let mut known = self.layouts.write();
+        if info.placement.layouts.len() > known.len() {
+            known.clone_from(&info.placement.layouts);
+        }
     }
 
     /// Returns the latest entry time seen in a response.
@@ -206,40 +234,41 @@ impl Link {
     /// least `min_timeout`.
     pub async fn send_to_leader(
         self: &Arc<Self>,
-        shard: ShardId,
+        (shard, layout): (ShardId, LayoutId),
         min_timeout: Duration,
         request: &Request,
     ) -> Result<Delivery, Error> {
         // The batch's task exits without replying only when its runtime shuts down.
         let lost = |_| Error::new(ErrorKind::Closed, "runtime shut down").after_ambiguous_attempt();
         let _active = self.batches.active.clone();
-        let first = match self.enqueue(request) {
+        let first = match self.enqueue(layout, request) {
             None => None,
             Some(reply) => match reply.await.map_err(lost)? {
                 Ok(response) => return Ok(Delivery { response, repeated: false }),
                 Err(failed) => Some(failed),
             },
         };
-        self.send(Target::Leader(shard), self.attempt.max(min_timeout), request, first).await
+        self.send((Target::Leader(shard), layout), self.attempt.max(min_timeout), request, first)
+            .await
     }
 
     /// Sends a request to any replica of `shard`.
     pub async fn send_to_replica<R: TypedRequest>(
         &self,
-        shard: ShardId,
+        (shard, layout): (ShardId, LayoutId),
         request: R,
     ) -> Result<R::Reply, Error> {
-        self.request(Target::Replica(shard), self.attempt, request).await
+        self.request((Target::Replica(shard), layout), self.attempt, request).await
     }
 
     /// Like [`Self::send_to_replica`], for a request that waits up to `wait` for new commits.
     pub async fn long_poll<R: TypedRequest>(
         &self,
-        shard: ShardId,
+        (shard, layout): (ShardId, LayoutId),
         wait: Duration,
         request: R,
     ) -> Result<R::Reply, Error> {
-        self.request(Target::Freshest(shard), self.attempt + wait, request).await
+        self.request((Target::Freshest(shard), layout), self.attempt + wait, request).await
     }
 
     /// Sends a request to any node. The timeout is at least `min_timeout`.
@@ -248,7 +277,8 @@ impl Link {
         min_timeout: Duration,
         request: R,
     ) -> Result<R::Reply, Error> {
-        self.request(Target::AnyNode, self.attempt.max(min_timeout), request).await
+        let route = (Target::AnyNode, self.router().layout());
+        self.request(route, self.attempt.max(min_timeout), request).await
     }
 
     /// Sends a request to one node, without retries.
@@ -292,8 +322,9 @@ impl Link {
 
     /// Fetches and caches the placement map.
     pub async fn cluster(&self) -> Result<ClusterInfo, Error> {
-        let info = self.request(Target::AnyNode, self.attempt, request::Cluster).await?;
+        let info = self.send_to_any(Duration::ZERO, request::Cluster).await?;
         self.table().learn(&info);
+        self.learn_layouts(&info);
         Ok(info)
     }
 
@@ -307,26 +338,26 @@ impl Link {
 
     async fn request<R: TypedRequest>(
         &self,
-        target: Target,
+        route: (Target, LayoutId),
         attempt: Duration,
         request: R,
     ) -> Result<R::Reply, Error> {
         let request = request.into();
-        reply_to::<R>(self.send(target, attempt, &request, None).await?.response)
+        reply_to::<R>(self.send(route, attempt, &request, None).await?.response)
     }
 
     /// The future is boxed so that the request path is compiled once in this crate, not in every
     /// application.
     fn send<'a>(
         &'a self,
-        target: Target,
+        route: (Target, LayoutId),
         attempt: Duration,
         request: &'a Request,
         first: Option<Box<SentAttempt>>,
     ) -> Pin<Box<dyn Future<Output = Result<Delivery, Error>> + Send + 'a>> {
         Box::pin(async move {
             let mut repeated = false;
-            match self.send_with_retries(target, attempt, request, first, &mut repeated).await {
+            match self.send_with_retries(route, attempt, request, first, &mut repeated).await {
                 Ok(response) => Ok(Delivery { response, repeated }),
                 Err(error) if repeated && !is_injected(Bug::ForgetLostReply) => {
                     Err(error.after_ambiguous_attempt())
@@ -341,7 +372,7 @@ impl Link {
     /// batch.
     async fn send_with_retries(
         &self,
-        target: Target,
+        (target, layout): (Target, LayoutId),
         mut attempt: Duration,
         request: &Request,
         mut first: Option<Box<SentAttempt>>,
@@ -364,7 +395,8 @@ impl Link {
                     let sent = Instant::now();
                     let limit =
                         AttemptLimit { idle: attempt, total: end.saturating_duration_since(sent) };
-                    let result = self.attempt(target, &node, self.encode(request), limit).await;
+                    let body = self.encode_routed(layout, request);
+                    let result = self.attempt(target, &node, body, limit).await;
                     SentAttempt { node, sent, result }
                 }
             };

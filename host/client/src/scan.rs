@@ -63,7 +63,12 @@ pub struct ScanPage {
 /// The stream is cancel safe. It resumes at the same position after an `Unavailable` or
 /// `ResourceExhausted` error, and ends after any other error.
 pub struct Scan {
+    /// The client, pinned to the layout of `sources`.
     client: Client,
+    /// The client that opened the scan, if the scan continues after a reshard.
+    origin: Option<Client>,
+    options: ScanOptions,
+    reads_ahead: bool,
     range: KeyRange,
     reverse: bool,
     /// The number of entries that can still be returned before the limit is reached.
@@ -201,7 +206,8 @@ impl Admin<'_> {
     /// Like [`Client::scan`], for all keys and internal records on a single shard. Requires the
     /// `backup` permission.
     pub async fn scan_shard(self, shard: ShardId, options: ScanOptions) -> Result<Scan, Error> {
-        Scan::open_on(self.client, vec![shard], KeyRange::backed_up(), options, true).await
+        Scan::open_on(&self.client.pinned(), vec![shard], KeyRange::backed_up(), options, true)
+            .await
     }
 }
 
@@ -212,8 +218,30 @@ impl Scan {
         options: ScanOptions,
         reads_ahead: bool,
     ) -> Result<Scan, Error> {
-        let shards = if range.is_empty() { vec![] } else { client.shards_of(&range) };
-        Self::open_on(client, shards, range, options, reads_ahead).await
+        let range = &range;
+        let open = |client: Client| async move {
+            let shards = if range.is_empty() { vec![] } else { client.shards_of(range) };
+            Self::open_on(&client, shards, range.clone(), options, reads_ahead).await
+        };
+        let mut scan = client.rerouting(open).await?;
+        scan.origin = scan.view.is_none().then(|| client.clone());
+        Ok(scan)
+    }
+
+    /// Continues after the last entry returned, with the shards of the current layout.
+    fn reroute(&mut self, client: Client) {
+        let rest = self.rest();
+        let shards = if rest.is_empty() { vec![] } else { client.shards_of(&rest) };
+        let size = PageSize::new(shards.len(), self.left, self.reads_ahead);
+        let source = |shard| Source::new(shard, None, rest.clone(), self.options, size);
+        self.sources = shards.into_iter().map(source).collect();
+        self.heads.clear();
+        self.client = client;
+    }
+
+    /// Returns the part of the range after the last entry returned.
+    fn rest(&self) -> KeyRange {
+        self.last.as_ref().map_or(self.range.clone(), |last| self.range.beyond(last, self.reverse))
     }
 
     async fn open_on(
@@ -243,6 +271,9 @@ impl Scan {
         let heads = BTreeMap::new();
         Ok(Scan {
             client,
+            origin: None,
+            options,
+            reads_ahead,
             range,
             reverse,
             left,
@@ -286,6 +317,18 @@ impl Scan {
 
     /// Waits until the next entry of every shard is known.
     fn poll_heads(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        loop {
+            let polled = ready!(self.poll_sources(context));
+            let is_resharded = polled.as_ref().is_err_and(Error::is_resharded);
+            let current = self.origin.as_ref().filter(|_| is_resharded).map(Client::pinned);
+            match current.filter(|it| it.router() != self.client.router()) {
+                Some(client) => self.reroute(client),
+                None => return Poll::Ready(polled),
+            }
+        }
+    }
+
+    fn poll_sources(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
         if self.left == 0 {
             return Poll::Ready(Ok(()));
         }
@@ -314,11 +357,7 @@ impl Scan {
     /// Returns a token that resumes after the last entry returned; `None` at the end of the range.
     pub fn token(&self) -> Option<ScanToken> {
         let is_exhausted = self.heads.is_empty() && self.sources.iter().all(Source::is_exhausted);
-        let rest = match &self.last {
-            Some(last) => self.range.beyond(last, self.reverse),
-            None => self.range.clone(),
-        };
-        let token = ScanToken::new(self.client.cluster_id(), rest, self.reverse);
+        let token = ScanToken::new(self.client.cluster_id(), self.rest(), self.reverse);
         (!is_exhausted).then_some(token.with_at(self.at.historical()))
     }
 

@@ -11,6 +11,9 @@
 //! ordering between shards: a cross-shard transaction yields one change set per shard, each with
 //! the same transaction id. Use [`OrderedWatch`] for a global order. Watches are pull-based, which
 //! provides backpressure: a slow application uses no extra cluster memory.
+//!
+//! A reshard ends each shard's changes under the old layout. A watch delivers all of those before
+//! it reads the shards of the new layout, so the changes of a key stay in order.
 
 mod watermark;
 mod source;
@@ -23,16 +26,20 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use aspen_core::access::is_audit_range;
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
+use aspen_core::placement::ShardLayout;
 use aspen_core::view::Item;
-use aspen_protocol::{ChangesFrom, TokenError, WatchToken};
+use aspen_protocol::{ChangesFrom, TokenError, WatchToken, request};
 use futures::Stream;
 use futures::future::try_join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use crate::client::Client;
+use crate::client::layouts::Reroutes;
 use crate::error::Error;
 use crate::options::{ReadAt, ScanOptions};
 use crate::watch::source::{Arrival, Fetch, Source};
@@ -101,8 +108,10 @@ impl WatchOptions {
 /// The stream is cancel safe. It resumes at the same position after an `Unavailable` or
 /// `ResourceExhausted` error, and ends after any other error.
 pub struct Watch {
+    /// The client, pinned to the layout of `sources`.
     client: Client,
     range: KeyRange,
+    options: WatchOptions,
     sources: Vec<Source>,
     /// The pages that are being fetched.
     fetches: FuturesUnordered<Fetch>,
@@ -139,17 +148,52 @@ impl Client {
         range: impl Into<KeyRange>,
         options: WatchOptions,
     ) -> Result<Watch, Error> {
-        let (range, positions) = self.positions(range.into(), &options.from)?;
-        let count = positions.len();
-        let sources = positions.into_iter().map(|(shard, from)| {
-            Source::new(shard, range.clone(), &options, count).begin(self, from)
-        });
-        let sources = try_join_all(sources).await?;
-        let client = self.clone();
-        let fetches = FuturesUnordered::new();
-        let mut watch = Watch { client, range, sources, fetches, current: 0, has_failed: false };
-        (0..watch.sources.len()).for_each(|at| watch.fetch(at, Duration::ZERO));
+        let range = range.into();
+        let mut reroutes = Reroutes::default();
+        let mut watch = loop {
+            match self.open_watch(&range, &options).await {
+                Err(error) if reroutes.retries(self, &error) => {}
+                watch => break watch?,
+            }
+        };
+        if !watch.follow_reshard() {
+            (0..watch.sources.len()).for_each(|at| watch.fetch(at, Duration::ZERO));
+        }
         Ok(watch)
+    }
+
+    /// Returns a watch that has the first page of each shard.
+    async fn open_watch(&self, range: &KeyRange, options: &WatchOptions) -> Result<Watch, Error> {
+        let (mut client, range, mut positions) =
+            self.positions(range.clone(), &options.from).await?;
+        let is_start = options.from == WatchFrom::Start && !is_audit_range(&range);
+        loop {
+            let count = positions.len();
+            let sources = positions.into_iter().map(|(shard, from)| {
+                Source::new(shard, range.clone(), options, count).begin(&client, from)
+            });
+            let sources = try_join_all(sources.collect::<Vec<_>>()).await?;
+            // The oldest retained change is under an earlier layout only if this one has them all.
+            let layouts = self.layouts();
+            let pair = layouts.windows(2).find(|pair| pair[1].router == client.router());
+            let is_whole =
+                |pair: &&[ShardLayout]| sources.iter().all(|it| it.start() == pair[1].revision);
+            let Some(pair) = pair.filter(|_| is_start).filter(is_whole) else {
+                let (options, fetches) = (options.clone(), FuturesUnordered::new());
+                return Ok(Watch {
+                    client,
+                    range,
+                    options,
+                    sources,
+                    fetches,
+                    current: 0,
+                    has_failed: false,
+                });
+            };
+            client = self.pinned_to(&pair[0]);
+            positions =
+                client.shards_of(&range).into_iter().map(|it| (it, ChangesFrom::Start)).collect();
+        }
     }
 
     /// Returns a snapshot of a range, and a watch for all later changes. For ranges that do not fit
@@ -172,34 +216,45 @@ impl Client {
         Ok((items, self.watch(range, WatchOptions::default().from(from)).await?))
     }
 
-    /// Returns each shard's start position, and the range, which may come from a token.
-    fn positions(
+    /// Returns a client for the layout of a start position, the range, which may come from a token,
+    /// and each shard's position.
+    async fn positions(
         &self,
         range: KeyRange,
         from: &WatchFrom,
-    ) -> Result<(KeyRange, Vec<(ShardId, ChangesFrom)>), Error> {
-        let from = match from {
-            WatchFrom::Now => ChangesFrom::Now,
-            WatchFrom::Start => ChangesFrom::Start,
-            WatchFrom::Time(time) => ChangesFrom::Time(*time),
+    ) -> Result<(Client, KeyRange, Vec<(ShardId, ChangesFrom)>), Error> {
+        let (client, from) = match from {
+            WatchFrom::Now => (self.pinned(), ChangesFrom::Now),
+            WatchFrom::Start => (self.pinned(), ChangesFrom::Start),
+            WatchFrom::Time(time) => {
+                (self.pinned_to(&self.layout_at_time(*time)), ChangesFrom::Time(*time))
+            }
             WatchFrom::Revision(revision) => {
-                if self.shards_of(&range).len() != 1 {
+                let client = self.pinned_to(&self.layout_at_revision(*revision));
+                if client.shards_of(&range).len() != 1 {
                     return Err(Error::revision_spans_shards());
                 }
-                ChangesFrom::After(*revision)
+                (client, ChangesFrom::After(*revision))
             }
             WatchFrom::Token(token) => {
                 let (range, reported) = token.clone().open(self.cluster_id())?;
-                let shards = reported.iter().map(|(shard, _)| *shard);
-                if !shards.eq(self.shards_of(&range)) {
-                    return Err(TokenError::Corrupt.into());
+                let oldest = reported.iter().map(|it| it.1).min().unwrap_or_default();
+                let find = || {
+                    let client = self.pinned_to(&self.layout_at_revision(oldest));
+                    reported.iter().map(|it| it.0).eq(client.shards_of(&range)).then_some(client)
+                };
+                // The token may be from a layout that this client has not seen yet.
+                if find().is_none() {
+                    let shard = ShardId::new(0);
+                    self.send(shard, request::Time { shard }).await?;
                 }
+                let client = find().ok_or(TokenError::Corrupt)?;
                 let position = |(shard, reported)| (shard, ChangesFrom::After(reported));
-                return Ok((range, reported.into_iter().map(position).collect()));
+                return Ok((client, range, reported.into_iter().map(position).collect()));
             }
         };
-        let positions = self.shards_of(&range).into_iter().map(|shard| (shard, from)).collect();
-        Ok((range, positions))
+        let positions = client.shards_of(&range).into_iter().map(|shard| (shard, from)).collect();
+        Ok((client, range, positions))
     }
 }
 
@@ -226,11 +281,7 @@ impl Watch {
     /// `Compacted` if the watch has fallen behind the retention period; start over with
     /// [`Client::scan_and_watch`].
     pub async fn recv_until(&mut self, watermark: &Watermark) -> Result<Option<ChangeSet>, Error> {
-        while !self
-            .sources
-            .iter()
-            .all(|source| watermark.is_reached(source.shard(), source.reported()))
-        {
+        while !watermark.is_reached(self.client.router().layout(), self.positions()) {
             if let Some(set) = poll_fn(|context| self.poll_step(context)).await? {
                 return Ok(Some(set));
             }
@@ -241,7 +292,7 @@ impl Watch {
     /// Returns the next buffered change set. If there is none, waits for a page and returns `None`.
     fn poll_step(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<ChangeSet>, Error>> {
         let next = self.sources.get_mut(self.current).ok_or_else(Error::protocol)?.next();
-        if next.is_some() {
+        if self.follow_reshard() || next.is_some() {
             return Poll::Ready(Ok(next));
         }
         // Initially, any shard may already have a buffered page.
@@ -256,7 +307,29 @@ impl Watch {
         self.sources[at].take(page?);
         self.current = at;
         self.fetch(at, Duration::ZERO);
+        self.follow_reshard();
         Poll::Ready(Ok(None))
+    }
+
+    /// Moves on to the next layout if all changes under this one have been delivered.
+    fn follow_reshard(&mut self) -> bool {
+        let mut ended = self.sources.iter().map(Source::next_layout);
+        let next = if is_injected(Bug::WatchWithoutBarrier) {
+            ended.find_map(|it| it)
+        } else {
+            ended.next().flatten().filter(|_| ended.all(|it| it.is_some()))
+        };
+        let Some(next) = next else { return false };
+        self.client = self.client.pinned_to(&next);
+        let shards = self.client.shards_of(&self.range);
+        let source = |shard: &ShardId| {
+            let source = Source::new(*shard, self.range.clone(), &self.options, shards.len());
+            source.after(&self.client, next.revision)
+        };
+        self.sources = shards.iter().map(source).collect();
+        (self.fetches, self.current) = (FuturesUnordered::new(), 0);
+        (0..self.sources.len()).for_each(|at| self.fetch(at, Duration::ZERO));
+        true
     }
 
     /// Returns the range.
@@ -266,19 +339,16 @@ impl Watch {
 
     /// Returns a token that resumes after the changes delivered so far.
     pub fn token(&self) -> WatchToken {
-        let reported: Vec<(ShardId, Revision)> =
-            self.sources.iter().map(|source| (source.shard(), source.reported())).collect();
-        WatchToken::new(self.client.cluster_id(), self.range.clone(), reported)
+        WatchToken::new(self.client.cluster_id(), self.range.clone(), self.positions().collect())
     }
 
     /// Returns the revision through which each shard's changes have been delivered.
-    fn positions(&self) -> impl Iterator<Item = Revision> {
-        self.sources.iter().map(Source::reported)
+    fn positions(&self) -> impl Iterator<Item = (ShardId, Revision)> {
+        self.sources.iter().map(|source| (source.shard(), source.reported()))
     }
 
     fn fetch(&mut self, at: usize, pause: Duration) {
-        let fetch = self.sources[at].fetch(&self.client, at, pause);
-        self.fetches.push(fetch);
+        self.fetches.extend(self.sources[at].fetch(&self.client, at, pause));
     }
 }
 

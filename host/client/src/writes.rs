@@ -9,8 +9,9 @@ mod delete_range;
 use std::time::Duration;
 
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{RequestId, Revision, ShardId, Timestamp, Version};
+use aspen_core::ids::{LeaseId, RequestId, Revision, ShardId, Timestamp, Version};
 use aspen_core::placement::copy_shard;
+use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Expiry, Fingerprint, Operation, OperationResult, Transact, WriteOp};
 use aspen_protocol::Request;
 use bytes::Bytes;
@@ -82,9 +83,12 @@ impl Client {
     }
 
     async fn write_one(&self, write: WriteOp) -> Result<WriteReply, Error> {
-        let shard = self.router().shard(write.key().as_bytes());
-        let Commit { revision, results, .. } =
-            self.commit_on(shard, Transact::writes([write])).await?;
+        let write = &write;
+        let commit = |client: Client| async move {
+            let shard = client.router().shard(write.key().as_bytes());
+            client.commit_on(shard, Transact::writes([write.clone()])).await
+        };
+        let Commit { revision, results, .. } = self.rerouting(commit).await?;
         match results[..] {
             [OperationResult::Written { version } | OperationResult::Deleted { version }] => {
                 Ok(WriteReply { revision, version })
@@ -103,7 +107,23 @@ impl Client {
     /// `Conflict` if an expectation fails; see [`Error::conflicts`]. `OutcomeUnknown` if the write
     /// may have been applied.
     pub async fn commit(&self, command: impl Into<Transact>) -> Result<Commit, Error> {
-        let transact: Transact = command.into();
+        let transact = &command.into();
+        self.rerouting(|client| async move {
+            let committed = client.commit_routed(transact.clone()).await;
+            match (&committed, only_lease(transact)) {
+                (Err(error), Some(lease))
+                    if error.refusal() == Some(&Refusal::LeaseUnknown { lease })
+                        && Box::pin(client.find_lease(lease)).await? =>
+                {
+                    Box::pin(client.commit_routed(transact.clone())).await
+                }
+                _ => committed,
+            }
+        })
+        .await
+    }
+
+    async fn commit_routed(&self, transact: Transact) -> Result<Commit, Error> {
         let (shard, is_only) = self.home(&transact)?;
         if is_only {
             return self.commit_on(shard, transact).await;
@@ -114,11 +134,7 @@ impl Client {
     }
 
     /// Like [`Self::commit`] on a given shard.
-    pub(crate) async fn commit_on(
-        &self,
-        shard: ShardId,
-        transact: Transact,
-    ) -> Result<Commit, Error> {
+    async fn commit_on(&self, shard: ShardId, transact: Transact) -> Result<Commit, Error> {
         self.check(&transact)?;
         let mut write =
             Request::Write { shard, request: None, command: Command::Transact(transact) };
@@ -147,7 +163,9 @@ impl Client {
         &self,
         arguments: Fingerprint,
     ) -> Result<Option<(Revision, Bytes)>, Error> {
-        match self.submit_once(None, arguments, Bytes::new()).await? {
+        let recall =
+            |client: Client| async move { client.submit_once(None, arguments, Bytes::new()).await };
+        match self.rerouting(recall).await? {
             (Outcome::Ticked, ..) => Ok(None),
             (outcome, result, _) => Ok(Some((to_commit(outcome)?.revision, result))),
         }
@@ -168,13 +186,14 @@ impl Client {
         if is_empty {
             return Err(Error::invalid("transaction is empty"));
         }
-        let router = self.router();
+        let router = &self.router();
         let operations = transact.operations().filter_map(|operation| operation.shard(router));
         let operations = operations.map(Some);
         let reads = transact.reads.iter().map(|read| read.shard(router));
         let no_shard = || Error::invalid("keys are on different shards; use a common {tag}");
         let mut shards = operations.chain(reads);
-        let first = shards.next().unwrap_or_else(|| router.only());
+        let of_lease = || only_lease(transact).and_then(|lease| self.lease_shard(lease));
+        let first = shards.next().unwrap_or_else(|| of_lease().or(router.only()));
         let first = first.ok_or_else(no_shard)?;
         // A write to one copy of a replicated table is a write to all of them.
         let writes_copy = |operation: &Operation| match operation {
@@ -187,6 +206,11 @@ impl Client {
         }
         Ok((first, is_one))
     }
+}
+
+/// Returns the lease that determines the shard of a transaction without keys.
+fn only_lease(transact: &Transact) -> Option<LeaseId> {
+    transact.operations().find_map(Operation::lease).filter(|_| transact.keys().next().is_none())
 }
 
 fn to_commit(outcome: Outcome) -> Result<Commit, Error> {

@@ -6,7 +6,7 @@
 //! caller must drop the batch and stop the replica.
 //!
 //! ```text
-//! entry -> entry time -> expiry -> session window -> layout -> command -> digest -> outcome
+//! entry -> entry time -> expiry -> session window -> seal, layout -> command -> digest -> outcome
 //!                        |         |  a duplicate only returns the cached outcome
 //!                        |  after an outage, leases are extended first
 //! ```
@@ -30,6 +30,8 @@ mod prepare;
 mod idempotency;
 mod decide;
 mod restore;
+mod import;
+mod reshard;
 mod query;
 
 use byteview::ByteView;
@@ -80,7 +82,9 @@ pub fn apply<S: State>(
     resident.locks.expire(header.clock);
     resident.change_log.compact(header.clock);
     resident.catalog_log.expire(resident.change_log.status().retention, header.clock);
-    expire_leases(state, shard, header.clock)?;
+    if !header.is_sealed() || is_injected(Bug::ExpireWhenSealed) {
+        expire_leases(state, shard, header.clock)?;
+    }
     uploads::expire(state, header.clock);
 
     let known = match &entry.request {
@@ -119,7 +123,7 @@ pub fn apply<S: State>(
     let is_final = match entry.command {
         // Record even a transient outcome, unless the session is closed or the client has
         // acknowledged the request.
-        Command::Conclude(_) => is_new,
+        Command::Conclude(_) => is_new && !header.is_sealed(),
         _ => !effect.is_transient(),
     };
     let applied = finish(state, effect);
@@ -151,9 +155,16 @@ fn run<S: State>(
 ) -> Result<Effect, HostError> {
     // This follows the session lookup. If a retry of an applied request were refused, the client
     // would send it to another shard, which would apply it again.
+    let is_sealed = state.header().is_sealed();
+    // The parts of a component are not visible, and a new shard may need them under the seal.
+    let is_import = entry.request.is_none() && matches!(entry.command, Command::UploadPart(_));
+    if is_sealed && !entry.command.ignores_layout() && !is_import {
+        return Ok(Refusal::Sealed.into());
+    }
     let current = context.router.layout();
-    if entry.layout != current && !entry.command.ignores_layout() && !is_injected(Bug::IgnoreLayout)
-    {
+    let is_empty = context.shard != ShardId::SYSTEM && !context.router.has(context.shard);
+    let is_misrouted = entry.layout != current || (is_empty && !is_import);
+    if is_misrouted && !entry.command.ignores_layout() && !is_injected(Bug::IgnoreLayout) {
         return Ok(Refusal::WrongLayout { current }.into());
     }
     if let Some(claim) = &entry.claim
@@ -176,6 +187,7 @@ fn run<S: State>(
         Command::Transact(transact) => transact::run(state, context, transact, true),
         Command::Call(call) => call::run(state, functions, context, call, None),
         Command::Upload(upload) => Ok(components::upload(state, functions, deploy, upload)?.into()),
+        Command::Tick if is_sealed => Ok(Outcome::Ticked.into()),
         Command::Tick => {
             idempotency::expire(state, context)?;
             quotas::count(state).map(|_| Outcome::Ticked.into())
@@ -213,6 +225,14 @@ fn run<S: State>(
         Command::SwitchProfile(profile) => Ok(switch_profile(state, functions, *profile)?.into()),
         Command::UploadPart(part) => Ok(uploads::part(state, context, part)?.into()),
         Command::Retain(retention) => Ok(retain(state, context, *retention).into()),
+        Command::Reshard(change, step) => {
+            Ok(reshard::run(state, functions, context, *change, step)?.into())
+        }
+        Command::DiscardChanges => {
+            let revision = state.header().revision;
+            state.resident_mut().change_log.begin_after(revision, context.time);
+            Ok(Outcome::Retained.into())
+        }
         Command::Restore(part) => restore::restore(state, context, part),
         Command::FinishUpload { name, component } => {
             Ok(uploads::finish(state, functions, deploy, name, *component)?.into())

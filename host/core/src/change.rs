@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{Caller, ComponentHash, LeaseId, Revision, ShardId, Timestamp, TxnId, Version};
 use crate::key::{Key, KeyRange, Value};
 use crate::limits::{CHANGE_OVERHEAD_BYTES, CHANGE_SET_BYTES_MAX, VALUES_BEFORE_BYTES_MAX};
+use crate::placement::ShardLayout;
 use crate::view::Record;
 
 /// The changes of one revision of a shard.
@@ -80,6 +81,9 @@ pub enum Cause {
         /// The arguments, encoded by [`crate::val::encode_vals`].
         args: Bytes,
     },
+    /// The switch to another layout, which skips the revisions after `previous`. The change set has
+    /// no changes, and watches do not deliver it.
+    Reshard { previous: Revision, layout: ShardLayout },
 }
 
 /// Accumulates the changes of the revision being written.
@@ -99,6 +103,19 @@ impl ChangeSet {
     /// per change.
     pub fn bytes(&self) -> usize {
         self.changes.iter().map(Change::bytes).sum::<usize>() + CHANGE_OVERHEAD_BYTES
+    }
+
+    /// Returns the revision of the change set before this one.
+    pub fn previous(&self) -> Revision {
+        match self.cause {
+            Cause::Reshard { previous, .. } => previous,
+            _ => Revision::new(self.revision.get().saturating_sub(1)),
+        }
+    }
+
+    /// Returns the layout that begins with this change set, if any.
+    pub fn layout(&self) -> Option<ShardLayout> {
+        if let Cause::Reshard { layout, .. } = self.cause { Some(layout) } else { None }
     }
 
     /// Returns the changes within `range`, if any.

@@ -2,6 +2,7 @@
 //!
 //! Their encoding is frozen by `tests/golden`.
 
+mod reshard;
 mod command;
 mod batch;
 mod outcome;
@@ -9,3 +10,4 @@ mod outcome;
 pub use batch::{EntryBatch, EntryReader, decode_batch, entry_count};
 pub use command::{Command, Entry, RestoredPart, Upload, UploadPart};
 pub use outcome::{DryRun, Outcome, OutcomeKind, QueryReply};
+pub use reshard::{Aliases, Import, ReshardStep, SentPage, Settings};

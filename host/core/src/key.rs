@@ -21,7 +21,7 @@ use crate::error_text::debug_is_text;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 pub use escape::{EscapeError, escape, read_escape, unescape};
-pub(crate) use internal::{DUE_INDEX, INTERNAL_PREFIX, USAGE};
+pub(crate) use internal::{DUE_INDEX, INTERNAL_PREFIX, RESHARD, USAGE, is_shard_local};
 pub use internal::{INTERNAL_KEY_MESSAGE, Kind, is_internal};
 pub use pattern::{Pattern, PatternError};
 

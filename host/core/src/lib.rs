@@ -26,6 +26,7 @@
 //! - `two_phase`: the steps, decisions and locks of cross-shard transactions
 //! - `state`: a shard's state, including its in-memory parts
 //! - `entry`: log entries, their commands and their outcomes
+//! - `export`: what a shard sends to others when the shard count changes
 //! - `apply`: the only function that changes a shard's state; also runs queries
 //! - `cross_shard`: the state machines that drive cross-shard transactions
 //!
@@ -45,6 +46,11 @@
 //! shard), **leader**, **term**, **node**, **peer** (another node), **placement map** (the
 //! cluster's nodes and each shard's replicas), **system group** (the Raft group that stores the
 //! map), **epoch** (the map's version).
+//!
+//! **Resharding.** **Layout** (a shard count, and a number that is never reused), **source** and
+//! **target** (the shards that keys leave and arrive at), **hidden record** (one that a shard stores
+//! but does not own), **seal** (stops a shard from serving), **switch** (the change of layout on
+//! all shards), **sweep** (deletes hidden records).
 //!
 //! **Log.** **Entry** (one element of a shard's log), **command** (the operation in an entry),
 //! **outcome** (the result of an entry), **refusal** (the outcome of a rejected command), **entry
@@ -106,5 +112,6 @@ pub mod function;
 pub mod two_phase;
 pub mod state;
 pub mod entry;
+pub mod export;
 pub mod apply;
 pub mod cross_shard;

@@ -443,3 +443,10 @@ pub const READ_CACHE_BYTES_MAX: usize = 320 << 20;
 
 /// Maximum number of keys for which a function's metrics count conflicts.
 pub const FUNCTION_HOT_KEYS_MAX: usize = 16;
+
+/// Maximum number of keys that one step of a reshard visits. Applying it delays the shard's other
+/// writes by a few milliseconds. The simulator has too few keys to fill a page of the normal size.
+pub const RESHARD_PAGE_KEYS: usize = if cfg!(madsim) { 8 } else { 2048 };
+
+/// Size in bytes at which a step of a reshard ends. The last record may exceed it.
+pub const RESHARD_PAGE_BYTES: usize = 512 << 10;

@@ -6,13 +6,15 @@
 mod router;
 mod routing;
 mod table_keys;
+mod reshard;
 mod map;
 mod zones;
 mod balance;
 mod change;
 
 pub use change::{PlacementChange, PlacementError};
-pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas, ShardLayout, is_host_name, key_of};
+pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas, is_host_name, key_of};
+pub use reshard::{LayoutChange, Reshard, ReshardPhase, ShardLayout};
 pub use router::{ShardCountError, ShardRouter, range_tag, tag, tag_hash};
 pub use routing::{Routing, TagSource};
 pub use table_keys::{

@@ -240,7 +240,7 @@ pub enum Refusal {
     TimerTooLarge { bytes: u64 },
     /// The request was routed by a layout other than the shard's. No attempt with the same request
     /// id has been or will be applied.
-    #[snafu(display("the request was not routed by the current shard {current}: reconnect"))]
+    #[snafu(display("the request was not routed by the current shard {current}: try again"))]
     WrongLayout { current: LayoutId },
     /// A job is malformed or does not exist.
     #[snafu(display("the job is invalid or does not exist: see `aspen table jobs`"))]
@@ -275,6 +275,18 @@ pub enum Refusal {
          reduce the retention and delete data (see `aspen status`)"
     ))]
     DiskFull,
+    /// The shard is paused for the switch to another shard count. The command had no effect.
+    #[snafu(display("the shard is paused while the shard count changes: try again"))]
+    Sealed,
+    /// A step of a reshard is outdated.
+    #[snafu(display("the step belongs to an earlier attempt at resharding"))]
+    ReshardOver,
+    /// A schema change cannot start during a reshard.
+    #[snafu(display(
+        "tables cannot change during a reshard: wait for it with `aspen cluster reshard`, or cancel \
+         it"
+    ))]
+    Resharding,
 }
 
 /// A shard resource that is divided among tenants.
@@ -324,6 +336,7 @@ impl Refusal {
         of_session
             || matches!(self, Self::Locked { .. } | Self::AttemptOver | Self::TooManyPrepared)
             || matches!(self, Self::ComponentChanged | Self::Preempted | Self::WrongPath { .. })
+            || matches!(self, Self::Sealed)
     }
 }
 

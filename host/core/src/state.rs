@@ -4,6 +4,7 @@
 //! Guarantees that the state changes only through `apply`. Out of scope: storage (`aspen-store`).
 
 mod session;
+mod reshard;
 mod lease;
 mod tombstone;
 mod upload;
@@ -23,10 +24,12 @@ pub use catalog_log::{CatalogChange, CatalogItem, CatalogLog};
 pub use change_log::{ChangeLog, ChangeLogStatus, Retention};
 pub use hash::{StateHash, Verification, hash_state};
 pub use internal::Internal;
+pub(crate) use internal::put_derived;
 pub use job::{Allow, Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask};
 pub use lease::{LeaseChanges, LeaseImage, Leases};
 pub use model::Model;
-pub use quota::{Amount, Quota, QuotaLimit, Quotas};
+pub use quota::{Amount, NextUsage, Quota, QuotaLimit, Quotas};
+pub use reshard::{Ownership, ReshardStage, Resharding};
 pub use resident::{Resident, ResidentChanges};
 pub use session::{RequestStatus, SessionChange, SessionImage, Sessions};
 pub use shard::{Header, State};

@@ -41,6 +41,16 @@ pub trait View {
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError>;
 
+    /// Like [`Self::scan`], but also visits the records that a reshard has hidden.
+    fn scan_stored(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], Record) -> bool,
+    ) -> Result<(), HostError> {
+        self.scan(range, reverse, visit)
+    }
+
     /// Returns the components at the same revision.
     fn components(&self) -> &dyn Components;
 }

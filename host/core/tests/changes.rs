@@ -100,7 +100,7 @@ fn oversized_change_set_resets_the_change_log() {
     let name = |lease: usize, number: usize| format!("{lease}/{number}/{}", "k".repeat(1_000));
     for (at, lease) in leases.iter().enumerate() {
         shard.run(Command::Transact(Transact {
-            then: vec![Operation::Grant { ttl_ms: 60_000 }],
+            then: vec![Operation::Grant { ttl_ms: 60_000, anchor: None }],
             ..Transact::default()
         }));
         for part in 0..LEASE_KEYS_MAX / TXN_OPS_MAX {

@@ -79,7 +79,7 @@ impl Run for Shard {
     }
 
     fn grant(&mut self, ttl_ms: u64) -> LeaseId {
-        match results(self.operate(vec![Operation::Grant { ttl_ms }]))[..] {
+        match results(self.operate(vec![Operation::Grant { ttl_ms, anchor: None }]))[..] {
             [OperationResult::Granted { lease }] => lease,
             ref other => panic!("{other:?}"),
         }
@@ -343,7 +343,7 @@ fn missing_lease_rejects_the_transaction() {
     assert_eq!(refusal(shard.operate(twice)), Refusal::LeaseUnknown { lease });
     for ttl_ms in [0, LEASE_TTL_MS_MAX + 1] {
         let want = Refusal::TtlOutOfRange { ttl_ms };
-        assert_eq!(refusal(shard.operate(vec![Operation::Grant { ttl_ms }])), want);
+        assert_eq!(refusal(shard.operate(vec![Operation::Grant { ttl_ms, anchor: None }])), want);
         assert_eq!(refusal(shard.operate(vec![put("a", "x", Expiry::After(ttl_ms))])), want);
     }
 }
@@ -387,6 +387,7 @@ fn shard_holds_a_bounded_number_of_leases() {
     for number in 1..LEASES_MAX as u64 {
         let lease = LeaseId::new(1_000 + number);
         let image = LeaseImage {
+            anchor: None,
             lease,
             ttl_ms: 1_000_000,
             due,

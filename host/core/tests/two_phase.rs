@@ -312,7 +312,7 @@ fn txn_cross_shard_rejects_unsupported_requests() {
     let both =
         |more: Vec<Operation>| transact(vec![], [vec![set(&a, "1"), set(&b, "1")], more].concat());
     let lease = aspen_core::ids::LeaseId::new(1);
-    for operation in [Operation::Grant { ttl_ms: 9 }, Operation::Revoke(lease)] {
+    for operation in [Operation::Grant { ttl_ms: 9, anchor: None }, Operation::Revoke(lease)] {
         assert_eq!(split(&both(vec![operation])), Refusal::LeaseAcrossShards);
     }
     let expiry = aspen_core::transaction::Expiry::Lease(lease);

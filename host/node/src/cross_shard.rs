@@ -17,7 +17,7 @@ mod participant;
 mod sweep;
 
 pub use attempts::Attempts;
-pub use driver::drive;
+pub use driver::{drive, propose_on};
 pub use locks::{Waiter, locked_by, settle, unlocked, wait_for_writers};
 pub use participant::{propose, reserve};
 pub use sweep::sweep;

@@ -61,7 +61,7 @@ pub async fn expire(node: Weak<LocalNode>) {
 async fn has_expired_keys(replica: &Replica) -> bool {
     let now = replica.now();
     let expired = replica.reader.fetch(move |view, _| expired_keys(view, now, 1)).await;
-    expired.is_ok_and(|keys| !keys.is_empty())
+    expired.is_ok_and(|keys| !keys.is_empty()) && !replica.reader.header().is_sealed()
 }
 
 /// Proposes one entry at a time, so that other requests are applied in between.

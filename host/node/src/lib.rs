@@ -20,6 +20,7 @@
 //! - `functions`: uploads, scheduling, queries and timers
 //! - `live`: live queries
 //! - `jobs`: schema changes that run in the background
+//! - `reshard`: changing the number of shards
 //! - `monitoring`: status, metrics and request logs
 //! - `writes`: validating and proposing client commands
 //! - `idempotency`: the ownership and expiry of idempotency keys
@@ -55,6 +56,7 @@ mod access;
 mod functions;
 mod live;
 mod jobs;
+mod reshard;
 mod monitoring;
 mod writes;
 mod idempotency;

@@ -712,3 +712,28 @@ pub const LATE_HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(2);
 /// How long pings to a peer must fail before a warning is logged and its space alarm is ignored. A
 /// restart is usually faster.
 pub const OUTAGE_DELAY: Duration = Duration::from_secs(3);
+
+/// How long a request waits for a reshard's switch before its client is told to retry. It is shorter
+/// than a client's attempt timeout.
+pub const SEALED_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a reshard may pause the shards before it gives up the attempt. Each failed attempt
+/// doubles this, up to [`RESHARD_PAUSE_MAX`].
+pub const RESHARD_PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// The longest pause of a reshard. It is below a client's default timeout.
+pub const RESHARD_PAUSE_MAX: Duration = Duration::from_secs(4);
+
+/// Timeout for one step of a reshard, which sends up to a few megabytes.
+pub const RESHARD_STEP_WAIT: Duration = Duration::from_secs(10);
+
+/// Delay before a reshard continues after a failure.
+pub const RESHARD_RETRY: Duration = Duration::from_millis(500);
+
+/// Number of nodes per shard that a reshard scans at a time. A scan pauses as long as it has run, so
+/// clients keep most of each node's time.
+pub const RESHARD_NODES_PER_COPY: usize = 3;
+
+/// Maximum number of consecutive steps in which a reshard follows one shard's change log, before the
+/// other shards get a turn.
+pub const RESHARD_CATCH_UP_STEPS: usize = 8;

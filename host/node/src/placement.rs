@@ -28,7 +28,7 @@ pub use change::{Joining, change};
 pub use change::{can_dial, check_invitation, check_proof, join, place};
 pub use host::{host, open_replica};
 pub use leader_balancing::balance_leaders;
-pub use map::{discover_members, follow, reload_map};
+pub use map::{discover_members, follow, reload_map, update as update_map};
 pub use reconcile::reconcile;
 pub use recover::WAITS_FOR_SNAPSHOT;
 pub use repair::{repair_replicas, scrub_replicas};

@@ -16,7 +16,7 @@ mod views;
 pub use changes::{WatchLag, catalog_log, change_log, changes};
 pub use historical::{historical, open_historical, reserve_view, watermark};
 pub use keys::{get_batch, scan};
-pub use layout::{check_layout, check_shard};
+pub use layout::{await_switch, check_layout, check_shard, is_switching, outlives_layout};
 pub use leases::{lease, leases};
 pub use snapshot::{Snapshot, no_response, run_snapshot_step};
 pub use view_steps::{close_view, run_view_step};

@@ -42,6 +42,10 @@ fn of_request(request: &Request) -> Option<String> {
         Request::Place(PlacementChange::RemoveNode { node, .. }) => format!("node {node} removed"),
         Request::Place(PlacementChange::Move { shard, to, .. }) => format!("{shard} moves to {to}"),
         Request::Place(PlacementChange::Rebalance) => "replicas rebalanced".into(),
+        Request::Place(PlacementChange::Reshard { shards }) => {
+            format!("reshard to {shards} shards")
+        }
+        Request::Place(PlacementChange::CancelReshard) => "reshard canceled".into(),
         Request::Place(PlacementChange::Factor { factor, .. }) => {
             format!("replication factor set to {factor}")
         }
@@ -107,7 +111,7 @@ fn of_command(command: &Command) -> Option<String> {
         Command::Reserve(_) | Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             return None;
         }
-        Command::SpaceAlarm(_) => return None,
+        Command::SpaceAlarm(_) | Command::Reshard(..) | Command::DiscardChanges => return None,
         Command::Noop | Command::Conclude(_) | Command::Forget(_) => return None,
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => return None,
         Command::Resume { .. } | Command::Restore(_) | Command::FireTimer(_) => return None,

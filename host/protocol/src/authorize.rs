@@ -35,6 +35,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         Request::CloseView { .. } => Ok(()),
         Request::Status
         | Request::Disk
+        | Request::Resharding { .. }
         | Request::Statistics { .. }
         | Request::Usage
         | Request::Budgets
@@ -152,6 +153,7 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::Noop | Command::Conclude(_) | Command::Forget(_) | Command::SpaceAlarm(_) => {
             grant.require(Permission::Admin)
         }
+        Command::Reshard(..) | Command::DiscardChanges => grant.require(Permission::Admin),
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => {
             grant.require(Permission::Admin)
         }

@@ -5,10 +5,12 @@
 use std::fmt;
 
 use aspen_core::access::Permission;
-use aspen_core::ids::{LayoutId, Name, NodeId, Revision, ShardId};
+use aspen_core::ids::{LayoutId, Name, NodeId, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::refusal::Refusal;
 use serde::{Deserialize, Serialize};
+
+use crate::timed::exact_time;
 
 /// Why a request failed. Nothing was proposed unless the variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,6 +84,8 @@ pub enum ErrorReply {
     WrongLayout { current: LayoutId },
     /// The read includes a key or a range that belongs to `shard`, but was sent to another shard.
     WrongShard { shard: ShardId },
+    /// A historical read precedes the last change of the shard count, at this revision and time.
+    Resharded { revision: Revision, time: Timestamp },
 }
 
 impl fmt::Display for ErrorReply {
@@ -107,6 +111,12 @@ impl fmt::Display for ErrorReply {
             }
             &Self::WrongLayout { current } => write!(f, "{}", Refusal::WrongLayout { current }),
             &Self::WrongShard { shard } => write!(f, "{}", Refusal::WrongShard { shard }),
+            Self::Resharded { revision, time } => write!(
+                f,
+                "historical reads cannot precede the last reshard, at {} ({revision}): use a later \
+                 time, or restore a backup",
+                exact_time(*time)
+            ),
             Self::Deferred => write!(f, "the request must be sent outside a batch"),
             Self::TooManyLiveQueries => {
                 write!(f, "live queries are at their memory limit; close some or read less data")

@@ -11,8 +11,8 @@ use aspen_core::ids::{
     Timestamp, ViewId,
 };
 use aspen_core::key::{Key, Pattern};
-use aspen_core::placement::Placement;
-use aspen_core::state::LeaseImage;
+use aspen_core::placement::{Placement, ShardLayout};
+use aspen_core::state::{LeaseImage, Resharding};
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -267,6 +267,8 @@ pub struct ChangesPage {
     pub through: Revision,
     /// True if the shard already has revisions beyond this page.
     pub more: bool,
+    /// Set if the request's layout has ended on this shard. No changes follow under that layout.
+    pub next_layout: Option<ShardLayout>,
 }
 
 /// The result of replaying a historical call without side effects.
@@ -276,4 +278,28 @@ pub struct ReplayedCall {
     pub was: QueryReply,
     /// The result with the replacement component.
     pub now: QueryReply,
+}
+
+/// A shard's size, and its progress in a reshard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReshardStatus {
+    /// The number of stored keys, including hidden ones.
+    pub keys: u64,
+    /// The approximate size of the records on disk, in bytes.
+    pub bytes: u64,
+    /// The number of leases, including one for each key with a TTL.
+    pub leases: u64,
+    /// A lease whose keys the plan would put on different shards.
+    pub split_lease: Option<LeaseId>,
+    pub progress: Resharding,
+}
+
+impl ReshardStatus {
+    /// Explains why a [`Self::split_lease`] prevents a reshard.
+    pub fn split_lease_message(lease: LeaseId) -> String {
+        format!(
+            "the keys of lease {lease} would be on different shards: give them a common {{tag}} or \
+             separate leases (see `aspen lease show {lease}`)"
+        )
+    }
 }

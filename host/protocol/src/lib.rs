@@ -37,7 +37,7 @@ pub use error::ErrorReply;
 pub use info::{
     BudgetUsage, ChangesPage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse,
     Holdings, LeaseInfo, LeasePage, NodePaths, NodeStatus, ReplayedCall, ReplicaStatus,
-    SpaceStatus, TimingStatus, ViewInfo,
+    ReshardStatus, SpaceStatus, TimingStatus, ViewInfo,
 };
 pub use metrics::{JobHealth, MemoryUse, NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
 pub use parameters::{

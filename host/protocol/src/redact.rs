@@ -94,6 +94,7 @@ impl<'a> Redactor<'a> {
             // These responses contain no keys.
             Response::Cluster(_) | Response::Status(_) | Response::Disk(_) => {}
             Response::Placed { .. } | Response::Joined { .. } | Response::AccessChanged { .. } => {}
+            Response::Resharding(_) => {}
             Response::View(_) | Response::ViewClosed | Response::Manifest(_) => {}
             Response::ProfileSwitched | Response::Verifying { .. } | Response::SignatureAdded => {}
             Response::ChangeLog(_) | Response::Watermark { .. } | Response::Time(_) => {}
@@ -117,7 +118,7 @@ impl<'a> Redactor<'a> {
             QueryWrites { .. } | Invalid { .. } | NotFound { .. } | Malformed { .. } => {}
             BadComponent { .. } | Denied { .. } | Unsigned { .. } | Unavailable { .. } => {}
             NotLeader { .. } | NotHere { .. } | OutcomeUnknown | ViewLost | Compacted { .. } => {}
-            WrongLayout { .. } | WrongShard { .. } => {}
+            WrongLayout { .. } | WrongShard { .. } | Resharded { .. } => {}
             OverBudget { .. } | NoPermission | JoinUsed | Deferred | TooManyLiveQueries => {}
         }
     }

@@ -26,7 +26,7 @@ use aspen_core::ids::{
 };
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::limits::IDEMPOTENCY_RESULT_BYTES_MAX;
-use aspen_core::placement::PlacementChange;
+use aspen_core::placement::{LayoutChange, PlacementChange};
 use aspen_core::state::{
     CatalogChange, ChangeLogStatus, Job, NewTimer, Quota, TimerFilter, TimerPage, Verification,
 };
@@ -288,6 +288,13 @@ requests! {
 
     /// List the schema change jobs. Must be sent to the leader of `shard`, which is shard 0.
     read Jobs { shard: ShardId } -> Jobs(Vec<Job>);
+
+    /// Get a shard's size and its progress in a reshard. Must be sent to the leader of `shard`.
+    read Resharding {
+        shard: ShardId,
+        /// A change of layout to check the shard's leases against.
+        plan: Option<LayoutChange>,
+    } -> Resharding(info::ReshardStatus);
 }
 
 impl Request {

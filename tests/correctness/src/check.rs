@@ -83,7 +83,9 @@ mod tests {
         let set = at(3, Operation::Set { key: "k".into(), value: "a".into(), version: Some(1) });
         let set = Transaction { outcome: Outcome::Committed { revisions: [(0, 1)].into() }, ..set };
         let absent = |tick| at(tick, Operation::Get { key: "k".into(), found: None });
-        let verdict = |transactions| serializable(&[History { shards: 1, transactions }]).verdict;
+        let verdict = |transactions| {
+            serializable(&[History { shards: 1, reshards: vec![], transactions }]).verdict
+        };
         assert_eq!(verdict(vec![absent(1), set.clone()]), Verdict::Passed);
         assert_eq!(verdict(vec![set, absent(5)]), Verdict::Failed);
         assert_eq!(verdict(vec![]), Verdict::Inconclusive);

@@ -126,7 +126,7 @@ pub fn serial(shards: u16, plans: &[Plan]) -> History {
         let invoked = effect.saturating_sub(plan.around.0).max(1);
         transactions.push(Transaction { process, invoked, completed, outcome, operations });
     }
-    History { shards, transactions }
+    History { shards, reshards: vec![], transactions }
 }
 
 fn key(number: u8) -> String {

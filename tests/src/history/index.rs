@@ -81,9 +81,8 @@ impl<'a> Index<'a> {
                 }
             }
         }
-        let router = ShardRouter::new(history.shards).expect("a history has 1 to 256 shards");
         let keys: Vec<&str> = names.into_iter().collect();
-        let shards = keys.iter().map(|key| router.shard(key.as_bytes()).get()).collect();
+        let shards = shards_of(history, &keys);
         let numbers = keys.iter().enumerate().map(|(at, key)| (*key, at as u32)).collect();
         let (writes, effects, first_effect) = (HashMap::new(), vec![], vec![0]);
         Self { history, keys, shards, numbers, writes, effects, first_effect }
@@ -148,6 +147,24 @@ impl<'a> Index<'a> {
     pub fn effect(&self, transaction: usize, key: u32) -> Option<&Effect<'a>> {
         self.effects(transaction).iter().find(|effect| effect.key == key)
     }
+}
+
+/// Returns the shard of each key. After a reshard, only keys that were always on the same shard have
+/// comparable revisions, so each such group of keys counts as one shard.
+fn shards_of(history: &History, keys: &[&str]) -> Vec<u16> {
+    let shard = |key: &str, shards: u16| {
+        ShardRouter::new(shards).expect("a history has 1 to 256 shards").shard(key.as_bytes()).get()
+    };
+    if history.reshards.is_empty() {
+        return keys.iter().map(|key| shard(key, history.shards)).collect();
+    }
+    let mut groups = HashMap::new();
+    let mut group = |key: &str| {
+        let counts = history.reshards.iter().chain([&history.shards]);
+        let next = groups.len() as u16;
+        *groups.entry(Vec::from_iter(counts.map(|shards| shard(key, *shards)))).or_insert(next)
+    };
+    keys.iter().map(|key| group(key)).collect()
 }
 
 impl<'a> Effect<'a> {

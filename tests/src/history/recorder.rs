@@ -56,7 +56,7 @@ impl Recorder {
 
     /// Returns all finished transactions, in completion order.
     pub fn history(&self) -> History {
-        History { shards: self.log.shards, transactions: self.log.lock().clone() }
+        History { shards: self.log.shards, reshards: vec![], transactions: self.log.lock().clone() }
     }
 }
 

@@ -11,6 +11,8 @@ use crate::history::{History, Transaction};
 #[derive(Serialize, Deserialize)]
 struct Head {
     shards: u16,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    reshards: Vec<u16>,
 }
 
 /// An error from parsing a history.
@@ -23,7 +25,8 @@ pub struct StoredError {
 impl History {
     /// Serializes the history as text that can be parsed back.
     pub fn to_json_lines(&self) -> String {
-        let head = serde_json::to_string(&Head { shards: self.shards });
+        let head =
+            serde_json::to_string(&Head { shards: self.shards, reshards: self.reshards.clone() });
         let lines = self.transactions.iter().map(serde_json::to_string);
         let lines = std::iter::once(head).chain(lines).map(|line| line.expect("text and numbers"));
         lines.map(|line| line + "\n").collect()
@@ -42,7 +45,7 @@ impl FromStr for History {
             serde_json::from_str(line).map_err(failed(at))
         };
         let transactions = lines.map(parse).collect::<Result<_, _>>()?;
-        Ok(History { shards: head.shards, transactions })
+        Ok(History { shards: head.shards, reshards: head.reshards, transactions })
     }
 }
 

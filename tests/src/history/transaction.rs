@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub struct History {
     /// The number of shards, which determines which revisions are comparable.
     pub shards: u16,
+    /// The other shard counts that the cluster had during the history.
+    pub reshards: Vec<u16>,
     /// The transactions, in any order.
     pub transactions: Vec<Transaction>,
 }

@@ -60,6 +60,7 @@ fn cause(cause: &Cause) -> String {
             format!("timer {name}, which calls {function}")
         }
         Cause::Expiry => "lease expiration".into(),
+        Cause::Reshard { .. } => "a reshard".into(),
         Cause::CrossShard { txn, .. } => format!("{txn} across shards"),
     }
 }

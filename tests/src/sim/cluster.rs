@@ -54,6 +54,7 @@ const PARTITION_WAIT: Duration = Duration::from_millis(300);
 pub struct SimCluster {
     /// The number of nodes that bootstrapped the cluster. One additional machine is a spare.
     pub initial_members: u8,
+    /// The initial number of shards.
     pub shards: u16,
     /// Network faults that madsim does not provide.
     pub network: Network,
@@ -404,6 +405,17 @@ impl SimCluster {
     pub fn map(&self) -> Arc<aspen_node::PlacementMap> {
         let maps = self.nodes().into_iter().map(|node| node.map());
         maps.max_by_key(|map| map.epoch).unwrap_or_default()
+    }
+
+    /// Returns the number of shards, including those that a reshard is filling or has emptied.
+    pub fn groups(&self) -> u16 {
+        self.shards.max(self.map().placement.shards.len() as u16)
+    }
+
+    /// Returns the number of keys in one replica of each shard.
+    pub fn stored_keys(&self) -> u64 {
+        let keys = self.running.status().into_iter().map(|(_, it)| (it.shard, it.keys));
+        BTreeMap::from_iter(keys).values().sum()
     }
 
     /// Waits until every node has applied the same entries, and checks that their results match.

@@ -46,10 +46,12 @@ pub enum FaultKind {
     Members,
     /// A replica moves to another node, or the cluster is rebalanced.
     Move,
+    /// The shard count changes repeatedly, concurrently with the other faults.
+    Reshard,
 }
 
 impl FaultKind {
-    /// All fault kinds.
+    /// The kinds that a plan picks from. It decides on [`Self::Reshard`] separately.
     pub const ALL: [FaultKind; 19] = [
         FaultKind::Crash,
         FaultKind::PowerFailure,

@@ -207,6 +207,7 @@ impl<'a> Attack<'a> {
             }
             FaultKind::Members => self.change_members(client).await,
             FaultKind::Move => self.move_replica(client).await,
+            FaultKind::Reshard => unreachable!("reshards have their own task"),
         }
     }
 
@@ -249,7 +250,7 @@ impl<'a> Attack<'a> {
 
     fn cut(&mut self, fault: FaultKind, number: u8) {
         let all = self.cluster.seated();
-        let shard = ShardId::new(rand::random_range(0..self.cluster.shards));
+        let shard = ShardId::new(rand::random_range(0..self.cluster.groups()));
         let one_side: Vec<u8> = match fault {
             FaultKind::Partition => {
                 all.iter().copied().filter(|_| rand::random_bool(0.5)).collect()
@@ -325,7 +326,7 @@ impl<'a> Attack<'a> {
     /// Starts a replica move or a rebalance, which runs concurrently with later faults.
     async fn move_replica(&mut self, client: &Client) {
         let map = self.cluster.map();
-        let shard = ShardId::new(rand::random_range(0..self.cluster.shards));
+        let shard = ShardId::new(rand::random_range(0..self.cluster.groups()));
         let without = map.placement.nodes.keys().filter(|node| !map.placement.hosts(**node, shard));
         let without: Vec<NodeId> = without.copied().collect();
         if without.is_empty() {
@@ -365,8 +366,8 @@ impl<'a> Attack<'a> {
 
 /// Returns a random replica directory on a machine. The directory may not exist.
 fn one_directory(cluster: &SimCluster, number: u8) -> std::path::PathBuf {
-    let name = match rand::random_range(0..=cluster.shards) {
-        shard if shard == cluster.shards => "system".to_string(),
+    let name = match rand::random_range(0..=cluster.groups()) {
+        shard if shard == cluster.groups() => "system".to_string(),
         shard => format!("shard-{shard}"),
     };
     cluster.states(number).join(name)

@@ -79,9 +79,9 @@ pub async fn attack_tenants(site: &Site<'_>, admin: &Client) {
     let victim = Victim::settle(connect(site, VICTIM).await.0).await;
     let (client, transport) = connect(site, HOSTILE).await;
     let leases = victim.leases.map(|lease| lease.id).into();
-    let source = Hostile::new(rand::random(), *admin.router(), ComponentHash::of(bank), leases);
+    let source = Hostile::new(rand::random(), admin.router(), ComponentHash::of(bank), leases);
     let attacker = Attacker { transport, source: Mutex::new(source) };
-    attacker.misroute(admin.router()).await;
+    attacker.misroute(&admin.router()).await;
     let (lanes, until) = ([1, 4, 32][rand::random_range(0..3)], Instant::now() + ATTACK);
     let attack = join_all((0..lanes).map(|_| attacker.run(REQUESTS_MAX / lanes, until)));
     futures::join!(attack, sometimes_crash(site));

@@ -43,6 +43,8 @@ pub struct Plan {
     pub workloads: Vec<Workload>,
     /// The faults that may happen.
     pub faults: Vec<FaultKind>,
+    /// True if the shard count changes during the run.
+    pub reshards: bool,
     /// Maximum pause between two faults.
     pub calm: Duration,
     /// How long faults are injected.
@@ -102,6 +104,7 @@ impl Plan {
             skew_ms: [0, 50, 3_000][choices.below(3) as usize],
             workloads: some_of(&Workload::ALL[..Workload::ALL.len() - 14], 3, &mut choices),
             faults: some_of(&FaultKind::ALL, 5, &mut choices),
+            reshards: false,
             calm: millis([400, 1_500][choices.below(2) as usize]),
             work: millis(6_000 + choices.below(6_000)),
             pause: millis([20, 60, 150][choices.below(3) as usize]),
@@ -152,6 +155,7 @@ impl Plan {
         if choices.below(6) == 0 {
             plan.workloads.push(Workload::Stamps);
         }
+        plan.reshards = choices.below(4) == 0;
         plan
     }
 
@@ -159,6 +163,7 @@ impl Plan {
     pub fn set_scenario(&mut self, scenario: Scenario) {
         self.scenario = Some(scenario);
         self.faults.clear();
+        self.reshards = false;
         self.workloads = vec![Workload::Counters];
         match scenario {
             Scenario::Diverge => self.workloads.push(Workload::Bank),
@@ -346,6 +351,7 @@ impl Plan {
             wrong_clock: None,
             workloads: vec![Workload::Registers],
             faults: vec![],
+            reshards: false,
             calm: Duration::from_secs(1),
             work: Duration::from_secs(60),
             pause: Duration::from_millis(100),

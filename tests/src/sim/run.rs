@@ -25,6 +25,7 @@ use super::quorum_loss::lose_quorum;
 use super::relapse::interrupt_recovery;
 use super::removal::remove_while_partitioned;
 use super::reroute::reroute;
+use super::reshard::{await_end, nothing_is_hidden, reshard_repeatedly};
 use super::scenario::Scenario;
 use super::shapes::partition_in_every_shape;
 use super::site::{PATIENCE, Site};
@@ -83,11 +84,16 @@ pub async fn run(
         Some(Scenario::Space) => fill_follower_disk(&cluster, &client, &trace).await,
         Some(Scenario::Repair) => corrupt_each_replica(&cluster, &client, &trace).await,
         Some(Scenario::Lag) => catch_up_slowly(&cluster, &client, &trace).await,
+        None if plan.reshards => {
+            let attack = Attack::new(&cluster, &plan, &trace).run(&client);
+            futures::join!(attack, reshard_repeatedly(&site, &client));
+        }
         None => Attack::new(&cluster, &plan, &trace).run(&client).await,
     }
     set_datagram_loss(&plan, plan.lasting_loss.min(LOSS_HEALED_MAX));
     trace.event("all faults are healed");
-    liveness::check(&client, plan.shards).await;
+    let shards = if plan.reshards { await_end(&client).await } else { plan.shards };
+    liveness::check(&client, shards).await;
     for mut work in started {
         for worker in work.clients.drain(..) {
             worker.await.expect("a client does not panic");
@@ -97,7 +103,10 @@ pub async fn run(
     leaks::nothing_stays(&cluster).await;
     cluster.converge().await;
     leaks::sessions(&cluster).await;
-    replicas::stored_alike(&client, plan.shards).await;
+    replicas::stored_alike(&client, cluster.groups()).await;
+    if plan.reshards {
+        nothing_is_hidden(&cluster, &client).await;
+    }
     drop(client);
     cluster.network.elections.forbid(false);
     cluster.stop().await;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use aspen_core::ids::NodeId;
+use aspen_core::ids::{NodeId, ShardId};
 use aspen_node::ShardedRaftNode;
 use aspen_protocol::ReplicaStatus;
 
@@ -47,10 +47,15 @@ impl RunningNodes {
     pub fn status(&self) -> Vec<(NodeId, ReplicaStatus)> {
         let running = self.lock();
         let of_node = |node: &Arc<ShardedRaftNode>| {
-            let shards = node.router().all();
+            let shards = groups(node);
             let status = shards.filter_map(|shard| Some((node.id(), node.shard_status(shard)?)));
             status.collect::<Vec<_>>()
         };
         running.nodes.values().flat_map(of_node).collect()
     }
+}
+
+/// Returns the shards that a node knows, including those that a reshard is filling or has emptied.
+pub fn groups(node: &ShardedRaftNode) -> impl Iterator<Item = ShardId> + use<> {
+    (0..node.router().shards().max(node.map().placement.shards.len() as u16)).map(ShardId::new)
 }

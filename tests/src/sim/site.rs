@@ -53,6 +53,8 @@ pub struct Worker {
     pub trace: Trace,
     /// True if the run causes no shard outages.
     pub is_steady: bool,
+    /// True if the shard count changes during the run.
+    pub reshards: bool,
     /// How far entry time may be ahead of true time, in milliseconds.
     pub ahead_ms_max: i64,
     until: Instant,
@@ -104,8 +106,9 @@ impl<'a> Site<'a> {
         let attempt = limit.min(self.plan.attempt_timeout(Duration::from_millis(700)));
         let (trace, until, pause) = (self.trace.clone(), self.until, self.plan.pause);
         let Plan { faults, loss, scenario, .. } = self.plan;
+        let reshards = self.plan.reshards;
         let is_calm = faults.iter().all(|fault| *fault == FaultKind::ClockJump);
-        let is_steady = is_calm && *loss <= 0.01 && scenario.is_none();
+        let is_steady = is_calm && *loss <= 0.01 && scenario.is_none() && !reshards;
         let drift =
             self.plan.work.as_millis() as i64 / DRIFT_STEP.as_millis() as i64 * DRIFT_MS_MAX;
         // Allow for a healthy clock's error, the tolerance for entry timestamps, and half of the
@@ -113,7 +116,8 @@ impl<'a> Site<'a> {
         let ahead_ms_max = self.plan.clock_off_ms(0) + drift + 1_000 + 500;
         let options = Options::default().timeout(limit).attempt_timeout(attempt);
         self.cluster.run_client(number, options, move |client| async move {
-            work(Worker { number, client, trace, is_steady, ahead_ms_max, until, pause }).await
+            work(Worker { number, client, trace, is_steady, reshards, ahead_ms_max, until, pause })
+                .await
         })
     }
 }

@@ -97,7 +97,7 @@ fn commands() -> Vec<Command> {
         set(Expiry::Lease(LeaseId::new(3))),
         WriteOp::Delete { key: key("b") }.into(),
         Operation::Get(key("g")),
-        Operation::Grant { ttl_ms: 300 },
+        Operation::Grant { ttl_ms: 300, anchor: None },
     ];
     let otherwise = Some(vec![Operation::Get(key("o"))]);
     let transact = Transact { reads: reads(), then, otherwise, return_values: true };

@@ -84,7 +84,7 @@ impl T {
 
 fn report(shards: u16, transactions: &[T]) -> Report {
     let transactions = transactions.iter().map(|t| t.0.clone()).collect();
-    let history = History { shards, transactions };
+    let history = History { shards, reshards: vec![], transactions };
     let report = check(&history);
     let again: History = history.to_json_lines().parse().unwrap();
     assert_eq!(again, history, "a stored history is the same");
@@ -412,7 +412,7 @@ fn history_reports_count_outcomes() {
         "2 committed, 1 aborted, 1 unknown and 1 proven to have happened; strictly serializable";
     assert_eq!(passes(&transactions).to_string(), text);
     assert!("{\"shards\":1}\nno json".parse::<History>().is_err());
-    let empty = History { shards: 1, transactions: vec![] };
+    let empty = History { shards: 1, reshards: vec![], transactions: vec![] };
     assert!(check(&empty).is_good());
     let committed = Outcome::Committed { revisions: BTreeMap::new() };
     assert_eq!(transactions[4].0.outcome, committed);

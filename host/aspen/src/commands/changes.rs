@@ -268,7 +268,7 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
         }
     };
     for (shard, log) in &logs {
-        let ChangeLogStatus { retention, horizon, horizon_time, bytes } = *log;
+        let ChangeLogStatus { retention, horizon, horizon_time, bytes, .. } = *log;
         if options.json {
             print_json(&json!({
                 "shard": shard.get(), "retention_ms": retention.ms,
@@ -345,6 +345,7 @@ fn cause_text(cause: &Cause) -> String {
             format!("timer {name}, which calls {function}")
         }
         Cause::Expiry => "TTL expiry".into(),
+        Cause::Reshard { .. } => "a reshard".into(),
         Cause::CrossShard { txn, caller, function } => {
             let call = function.as_ref().map(|(_, name)| format!(", which called {name}"));
             let caller = &caller.to_string()[..8];
@@ -373,6 +374,7 @@ fn set_json(rows: &Rows, set: &ChangeSet, has_before: bool) -> Json {
             "function": function,
         }),
         Cause::Expiry => json!({ "kind": "expiry" }),
+        Cause::Reshard { .. } => json!({ "kind": "reshard" }),
         Cause::CrossShard { txn, caller, function } => json!({
             "kind": "cross_shard", "transaction": txn.to_string(), "caller": caller.to_string(),
             "component": function.as_ref().map(|it| it.0.to_string()),

@@ -17,7 +17,7 @@ use clap::Subcommand;
 use serde_json::{Value as Json, json};
 
 use crate::commands::values::{node_number, shard_number};
-use crate::commands::{changes, checkup, doctor, metrics, restore, verify, zones};
+use crate::commands::{changes, checkup, doctor, metrics, reshard, restore, verify, zones};
 use crate::failure::Failure;
 use crate::print::{Table, emit, print_json, print_line, size, spaced};
 
@@ -109,6 +109,8 @@ pub enum Cluster {
         #[arg(long)]
         json: bool,
     },
+    /// Change the number of shards while the cluster stays online.
+    Reshard(reshard::Reshard),
     /// Show or set the zones that should lead the shards.
     LeaderZones(zones::LeaderZones),
     /// Balance replicas evenly across nodes.
@@ -189,6 +191,7 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
         Cluster::Replicas { count, force, no_wait, json } => {
             replicas(client, *count, *force, *no_wait, *json).await
         }
+        Cluster::Reshard(options) => reshard::run(client, options).await,
         Cluster::LeaderZones(options) => zones::leader_zones(client, options).await,
         Cluster::Rebalance { no_wait, json } => {
             let is_done = |info: &ClusterInfo| info.placement.is_settled();
@@ -321,11 +324,16 @@ async fn status(client: &Client, all: bool, as_json: bool) -> Result<(), Failure
     let placement = &info.placement;
     let shards: Vec<(ShardId, &Replicas)> =
         (0..).map(ShardId::new).zip(&placement.shards).collect();
+    let job = placement.reshard.as_ref().filter(|job| job.is_running());
+    // A reshard to fewer shards leaves empty Raft groups behind.
+    let used = job.map_or(info.shards, |job| job.change.shards().count() as u16);
+    let (shards, unused) = shards.split_at(shards.len().min(used.into()));
     if as_json {
         let shards = shards.iter().map(|(shard, replicas)| shard_json(*shard, replicas));
         return print_json(&json!({
             "epoch": info.epoch, "factor": placement.factor, "settled": placement.is_settled(),
-            "shards": shards.collect::<Vec<_>>(),
+            "shards": shards.collect::<Vec<_>>(), "unused_shards": unused.len(),
+            "reshard": job.map(reshard::job_json),
         }));
     }
     let moving = shards.iter().filter(|(_, replicas)| !replicas.is_settled()).count();
@@ -336,6 +344,7 @@ async fn status(client: &Client, all: bool, as_json: bool) -> Result<(), Failure
         info.shards,
         placement.factor
     ))?;
+    job.iter().try_for_each(|job| print_line(&job.to_string()))?;
     let is_shown = |(_, replicas): &&(ShardId, &Replicas)| {
         all || shards.len() <= SHARDS_SHOWN || !replicas.is_settled()
     };

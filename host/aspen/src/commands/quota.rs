@@ -85,7 +85,7 @@ pub async fn run(client: &Client, options: &Quota) -> Result<(), Failure> {
     let before = before.map(|quota| quota.limit).unwrap_or_default();
     let keys = keys.map_or(before.keys, |it| it.0);
     let bytes = size.map_or(before.bytes, |it| it.0);
-    check_key_limit(prefix, keys, client.router()).map_err(Failure::usage)?;
+    check_key_limit(prefix, keys, &client.router()).map_err(Failure::usage)?;
     client.admin().set_quota(prefix, Some(QuotaLimit { keys, bytes })).await?;
     let bar = ProgressBar::new_spinner();
     loop {

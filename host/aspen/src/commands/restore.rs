@@ -88,6 +88,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     let bar = Bar::new("restored");
     let time = restore_point.time();
     let before = restore_point.shards();
+    let spans_reshard = restore_point.spans_reshard();
     let differences = restore_point.differences().to_vec();
     let policy = restore_point.policy().clone();
     if restore_point.components() > 0 && !json {
@@ -126,6 +127,11 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         eprintln!(
             "the backup has {before} shards; resharding changed the revisions, lease IDs and \
              records hash"
+        );
+    } else if spans_reshard {
+        eprintln!(
+            "the cluster was resharded after the full backup, so the revisions, lease IDs and \
+             records hash have changed"
         );
     }
     if has_restricted_root(&policy) {

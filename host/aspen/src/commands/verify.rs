@@ -47,7 +47,6 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
     if options.records {
         return records(client, options).await;
     }
-    let router = client.router();
     let shards = client.admin().cluster().await?.shards;
     let shards: Vec<ShardId> = match options.shard {
         Some(shard) if shard >= shards => {
@@ -55,7 +54,7 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
             return Err(Failure::not_found(message));
         }
         Some(shard) => vec![ShardId::new(shard)],
-        None => router.all().collect(),
+        None => (0..shards).map(ShardId::new).collect(),
     };
     let mut table = Table::new("shard, >entry, >keys, >size, hash, replicas");
     let bar = progress_bar("{msg} {bar:40} {pos}/{len} keys {per_sec}");

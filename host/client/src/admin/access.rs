@@ -14,6 +14,7 @@ use aspen_net::PeerAddr;
 use aspen_protocol::{BudgetUsage, ClientUsage, Holdings, request};
 
 use crate::arguments::to_name;
+use crate::client::Client;
 use crate::error::Error;
 use crate::handles::Admin;
 
@@ -42,8 +43,8 @@ impl Admin<'_> {
     /// Returns the shared resources held by each owner, in shard order. Requires the `admin`
     /// permission.
     pub async fn holdings(self) -> Result<Vec<Vec<(Owner, Holdings)>>, Error> {
-        let of_shard = async |shard| self.client.send(shard, request::Holdings { shard }).await;
-        self.client.read_all_shards(of_shard).await
+        let all = self.client.read_all_shards(|shard| request::Holdings { shard }).await?;
+        Ok(all.into_iter().map(|(_, holdings)| holdings).collect())
     }
 
     /// Releases a principal's sessions, read views, timers and unfinished uploads, shard by
@@ -55,10 +56,10 @@ impl Admin<'_> {
     /// remaining shards.
     pub async fn release(self, owner: Owner, leases: bool) -> Result<(), Error> {
         let command = &Command::Release { owner, leases };
-        let release = |shard| async move {
+        let release = |client: Client, shard| async move {
             // Each entry deletes a bounded number of timers.
             let unfinished = Outcome::Released { more: true };
-            while self.client.must_propose(shard, command).await? == unfinished {}
+            while client.must_propose(shard, command).await? == unfinished {}
             Ok(())
         };
         self.client.update_all_shards(release).await.map(drop)

@@ -155,7 +155,7 @@ impl Admin<'_> {
         Ok(None)
     }
 
-    async fn place(self, change: PlacementChange) -> Result<Option<NodeId>, Error> {
+    pub(super) async fn place(self, change: PlacementChange) -> Result<Option<NodeId>, Error> {
         let placed = self.client.send(ShardId::SYSTEM, change).await;
         let (epoch, node) = placed.map_err(Error::in_reconfiguration)?;
         self.client.link().observe_epoch(epoch);

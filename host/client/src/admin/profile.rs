@@ -62,8 +62,8 @@ impl Admin<'_> {
     /// `FailedPrecondition` if a replica does not support the profile. `OutcomeUnknown` if some
     /// shards may have been updated; repeat the request to update the remaining shards.
     pub async fn switch_profile(self, profile: ProfileId) -> Result<(), Error> {
-        let switched = self.client.update_all_shards(|shard| async move {
-            self.client
+        let switched = self.client.update_all_shards(|client, shard| async move {
+            client
                 .send(shard, request::SwitchProfile { shard, profile })
                 .await
                 .map_err(Error::in_reconfiguration)

@@ -11,6 +11,7 @@ use aspen_core::key::Pattern;
 use aspen_core::state::{Amount, Quota, QuotaLimit};
 use aspen_protocol::request;
 
+use crate::client::Client;
 use crate::client::requests::{UPDATES_MAX, update_shards};
 use crate::error::Error;
 use crate::handles::Admin;
@@ -42,19 +43,22 @@ impl Admin<'_> {
     /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
     /// remaining shards.
     pub async fn set_quota(self, prefix: &Pattern, limit: Option<QuotaLimit>) -> Result<(), Error> {
-        let command = Command::SetQuota { prefix: prefix.to_prefix(), limit };
-        let shards = self.client.shards_of(&prefix.prefix_range());
-        let update = |shard| self.client.must_propose(shard, &command);
-        update_shards(shards, UPDATES_MAX, update).await.map(drop)
+        let command = &Command::SetQuota { prefix: prefix.to_prefix(), limit };
+        let update = |client: Client| async move {
+            let shards = client.shards_of(&prefix.prefix_range());
+            update_shards(shards, UPDATES_MAX, |shard| client.must_propose(shard, command)).await
+        };
+        self.client.rerouting(update).await.map(drop)
     }
 
     /// Returns quotas in prefix order. Observers see all quotas; other clients see only the quotas
     /// on keys that they can read or write.
     pub async fn quotas(self) -> Result<Vec<QuotaUsage>, Error> {
-        let requests = self.client.read_all_shards(|shard| async move {
-            let quotas = self.client.send(shard, request::Quotas { shard }).await?;
-            Ok((shard, quotas))
-        });
+        self.client.rerouting(|client| async move { client.admin().routed_quotas().await }).await
+    }
+
+    async fn routed_quotas(self) -> Result<Vec<QuotaUsage>, Error> {
+        let requests = self.client.read_all_shards(|shard| request::Quotas { shard });
         let mut all: BTreeMap<Pattern, Vec<(ShardId, Quota)>> = BTreeMap::new();
         for (shard, quotas) in requests.await? {
             for quota in quotas {
@@ -71,7 +75,7 @@ impl Admin<'_> {
             share.map_or(0, |share| used.saturating_mul(100).checked_div(share).unwrap_or(100))
         };
         let fill = |(shard, quota): &(ShardId, Quota)| {
-            let share = quota.share(*self.client.router(), *shard);
+            let share = quota.share(self.client.router(), *shard);
             percent(quota.used.keys, share.keys).max(percent(quota.used.bytes, share.bytes))
         };
         let equal = quotas().filter(|quota| quota.limit == limit).count();

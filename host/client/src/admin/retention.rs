@@ -16,21 +16,18 @@ impl Admin<'_> {
     /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
     /// remaining shards.
     pub async fn set_retention(self, retention: Retention) -> Result<(), Error> {
-        let command = Command::Retain(retention);
+        let command = &Command::Retain(retention);
         self.client
-            .update_all_shards(|shard| self.client.must_propose(shard, &command))
+            .update_all_shards(
+                |client, shard| async move { client.must_propose(shard, command).await },
+            )
             .await
             .map(|_| ())
     }
 
     /// Returns the range of history retained in each shard's change log.
     pub async fn change_logs(self) -> Result<Vec<(ShardId, ChangeLogStatus)>, Error> {
-        self.client
-            .read_all_shards(|shard| async move {
-                let log = self.client.send(shard, request::ChangeLog { shard }).await?;
-                Ok((shard, log))
-            })
-            .await
+        self.client.read_all_shards(|shard| request::ChangeLog { shard }).await
     }
 
     /// Returns changes to a shard's aliases, quotas and retention since `after`, oldest

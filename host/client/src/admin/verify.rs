@@ -124,6 +124,8 @@ impl Admin<'_> {
     /// Compares the replicas of every shard, one shard at a time.
     pub async fn verify(self) -> Result<Vec<ShardVerification>, Error> {
         let mut all = vec![];
+        // The client may not have noticed a reshard yet.
+        self.cluster().await?;
         for shard in self.client.router().all() {
             all.push(self.verify_shard(shard, |_| {}).await?);
         }

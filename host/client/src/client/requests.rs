@@ -9,12 +9,14 @@ use std::time::Duration;
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{RequestId, ShardId};
+use aspen_core::limits::SHARDS_MAX;
 use aspen_core::refusal::Refusal;
 use aspen_protocol::{Consistency, ErrorReply, Request, TypedRequest, request};
 use futures::future::{join_all, try_join_all};
 use tokio::time::timeout;
 
 use crate::client::Client;
+use crate::client::layouts::Reroutes;
 use crate::error::Error;
 use crate::link::{Delivery, reply_to};
 use crate::session::{LazySession, RequestSlot, Session, Sessions};
@@ -35,31 +37,55 @@ pub(crate) const UPDATES_MAX: usize = 16;
 pub(crate) const PATH_SWITCHES_MAX: usize = 16;
 
 impl Client {
-    /// Runs `update` on every shard; see [`update_shards`].
+    /// Runs `update` on every shard of one layout; see [`update_shards`].
     pub(crate) async fn update_all_shards<T, F: Future<Output = Result<T, Error>>>(
         &self,
-        update: impl Fn(ShardId) -> F,
+        update: impl Fn(Client, ShardId) -> F,
     ) -> Result<Vec<T>, Error> {
-        update_shards(self.router().all().collect(), UPDATES_MAX, update).await
+        let update = &update;
+        self.rerouting(|client| {
+            let shards = client.router().all().collect();
+            update_shards(shards, UPDATES_MAX, move |shard| update(client.clone(), shard))
+        })
+        .await
     }
 
-    /// Reads from all shards concurrently. Returns the results in shard order, or the first error.
-    pub(crate) async fn read_all_shards<T, F: Future<Output = Result<T, Error>>>(
+    /// Reads from all shards of one layout concurrently. Returns the replies in shard order, or the
+    /// first error.
+    pub(crate) async fn read_all_shards<R: TypedRequest>(
         &self,
-        read: impl Fn(ShardId) -> F,
-    ) -> Result<Vec<T>, Error> {
-        try_join_all(self.router().all().map(read)).await
+        request: impl Fn(ShardId) -> R,
+    ) -> Result<Vec<(ShardId, R::Reply)>, Error> {
+        let request = &request;
+        self.rerouting(|client| async move {
+            let shards = Vec::from_iter(client.router().all());
+            let reads = Vec::from_iter(shards.iter().map(|it| client.send(*it, request(*it))));
+            Ok(shards.into_iter().zip(try_join_all(reads).await?).collect())
+        })
+        .await
     }
 
-    /// Sends a read-only or idempotent request to a shard's leader.
+    /// Sends a read-only or idempotent request to a shard's leader. If the shard was chosen by a
+    /// key, the client must be pinned.
     pub(crate) async fn send<R: TypedRequest>(
         &self,
         shard: ShardId,
         request: R,
     ) -> Result<R::Reply, Error> {
         let request = request.into();
-        let delivery = self.link().send_to_leader(shard, Duration::ZERO, &request).await?;
-        reply_to::<R>(delivery.response)
+        let mut reroutes = Reroutes::default();
+        loop {
+            let layout = self.router().layout();
+            match self.link().send_to_leader((shard, layout), Duration::ZERO, &request).await {
+                Ok(delivery) => return reply_to::<R>(delivery.response),
+                Err(error) => {
+                    let error = Box::pin(self.learn_layout(layout, error)).await;
+                    if !reroutes.retries(self, &error) {
+                        return Err(error);
+                    }
+                }
+            }
+        }
     }
 
     /// Sends a request to a shard's leader, or to any replica if a stale response is acceptable.
@@ -71,9 +97,25 @@ impl Client {
     ) -> Result<R::Reply, Error> {
         match consistency {
             Consistency::Linearizable => self.send(shard, request).await,
-            Consistency::Stale { .. } => {
-                Box::pin(self.link().send_to_replica(shard, request)).await
-            }
+            Consistency::Stale { .. } => Box::pin(self.send_to_replica(shard, None, request)).await,
+        }
+    }
+
+    /// Sends a request to any replica. With `wait`, it is a long poll.
+    pub(crate) async fn send_to_replica<R: TypedRequest>(
+        &self,
+        shard: ShardId,
+        wait: Option<Duration>,
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        let layout = self.router().layout();
+        let reply = match wait {
+            Some(wait) => self.link().long_poll((shard, layout), wait, request).await,
+            None => self.link().send_to_replica((shard, layout), request).await,
+        };
+        match reply {
+            Err(error) => Err(self.learn_layout(layout, error).await),
+            reply => reply,
         }
     }
 
@@ -118,8 +160,11 @@ impl Client {
         request: &mut Request,
     ) -> Result<(Outcome, RequestId), Error> {
         let unknown = || ErrorReply::NotFound { what: format!("shard {shard}") };
-        let sessions = self.inner.sessions.get(&shard).ok_or_else(unknown)?;
+        let at = if shard == ShardId::SYSTEM { SHARDS_MAX } else { shard.get() };
+        let sessions = self.inner.sessions.get(usize::from(at)).ok_or_else(unknown)?;
+        let mut reroutes = Reroutes::default();
         loop {
+            let layout = self.router().layout();
             let try_slot = || sessions.shared.try_read().ok()?.as_ref()?.try_slot();
             let slot = match try_slot() {
                 Some(slot) => slot,
@@ -131,7 +176,7 @@ impl Client {
             let mut repeated = false;
             let mut switches = 0;
             let reply = loop {
-                let sent = self.link().send_to_leader(shard, min_timeout, request).await;
+                let sent = self.link().send_to_leader((shard, layout), min_timeout, request).await;
                 let reply = sent.and_then(|Delivery { response, repeated: is_repeat }| {
                     let reply = outcome(&reply_to::<request::Write>(response)?)?;
                     repeated |= is_repeat;
@@ -159,6 +204,13 @@ impl Client {
                 }
                 Outcome::Refused(Refusal::SequenceExpired) => {
                     return Err(Error::unknown("request is older than the deduplication window"));
+                }
+                Outcome::Refused(refusal @ Refusal::WrongLayout { .. }) => {
+                    drop(slot);
+                    let error = Box::pin(self.learn_layout(layout, refusal.into())).await;
+                    if !reroutes.retries(self, &error) {
+                        return Err(error);
+                    }
                 }
                 // The session does not record these refusals, so an earlier attempt may still be
                 // applied.

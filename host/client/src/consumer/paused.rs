@@ -88,7 +88,13 @@ impl PausedConsumer {
             for Item { key, record } in items {
                 let shard = client.router().shard(key.as_bytes());
                 let written = Some(&record.mod_revision);
-                if reported.get(&shard) < written
+                // The key was on another shard if the cursor precedes a reshard.
+                let delivered = if reported.keys().eq(start.keys()) {
+                    reported.get(&shard)
+                } else {
+                    reported.values().min()
+                };
+                if delivered < written
                     && written <= start.get(&shard)
                     && !is_consumer_key(key.as_bytes())
                 {

@@ -74,7 +74,7 @@ impl ErrorKind {
             Invalid { .. } | BadComponent { .. } | QueryWrites { .. } => Self::InvalidArgument,
             NotFound { .. } => Self::NotFound,
             ViewLost | WrongLayout { .. } => Self::FailedPrecondition,
-            Compacted { .. } | ValueNotKept { .. } => Self::Compacted,
+            Compacted { .. } | ValueNotKept { .. } | Resharded { .. } => Self::Compacted,
             Denied { .. } | NoPermission | Unsigned { .. } | JoinUsed => Self::PermissionDenied,
             OverBudget { .. } | TooManyLiveQueries => Self::ResourceExhausted,
         }
@@ -126,8 +126,12 @@ impl ErrorKind {
             | TooManyIdempotencyKeys
             | OverShare { .. } => Self::ResourceExhausted,
             JobRunning { .. } | JobCommitted { .. } | ParametersChanged => Self::FailedPrecondition,
-            UploadIncomplete | WrongLayout { .. } => Self::FailedPrecondition,
-            Locked { .. } | AttemptOver | ComponentChanged | Preempted => Self::Unavailable,
+            UploadIncomplete | WrongLayout { .. } | Resharding | ReshardOver => {
+                Self::FailedPrecondition
+            }
+            Locked { .. } | AttemptOver | ComponentChanged | Preempted | Sealed => {
+                Self::Unavailable
+            }
             LeaseNotOwned { .. } | AuthorRevoked => Self::PermissionDenied,
         }
     }

@@ -3,6 +3,8 @@
 //! Changes are applied shard by shard. After a partial failure, repeat the request to update the
 //! remaining shards.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Manifest;
 use aspen_core::ids::{ComponentHash, Fuel, Name, ShardId};
@@ -44,13 +46,17 @@ impl Functions<'_> {
             }
         }
         let remove = &Command::RemoveName { name };
-        let existed = self.client.update_all_shards(|shard| async move {
-            match self.client.must_propose(shard, remove).await? {
-                Outcome::NameRemoved { existed, .. } => Ok(existed),
+        // A reshard may repeat the removal.
+        let has_existed = &AtomicBool::new(false);
+        let removed = self.client.update_all_shards(|client, shard| async move {
+            match client.must_propose(shard, remove).await? {
+                Outcome::NameRemoved { existed, .. } => {
+                    Ok(has_existed.fetch_or(existed, Ordering::Relaxed))
+                }
                 _ => Err(Error::bad_outcome()),
             }
         });
-        Ok(existed.await?.contains(&true))
+        removed.await.map(|_| has_existed.load(Ordering::Relaxed))
     }
 
     /// Routes the calls for a percentage (1 to 100) of an alias's key tags to another uploaded
@@ -107,8 +113,8 @@ impl Functions<'_> {
 
     /// Proposes an alias change on every shard.
     pub(crate) async fn update_alias(self, command: &Command) -> Result<(), Error> {
-        let updated = self.client.update_all_shards(|shard| async move {
-            match self.client.must_propose(shard, command).await? {
+        let updated = self.client.update_all_shards(|client, shard| async move {
+            match client.must_propose(shard, command).await? {
                 Outcome::AliasSet => Ok(()),
                 _ => Err(Error::bad_outcome()),
             }

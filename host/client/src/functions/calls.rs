@@ -115,7 +115,12 @@ impl Client {
     }
 
     /// Proposes a call. If the function faults, fetches its log lines to report the cause.
-    pub(super) async fn propose_call(&self, mut call: Call) -> Result<CallReply, Error> {
+    pub(super) async fn propose_call(&self, call: Call) -> Result<CallReply, Error> {
+        let call = &call;
+        self.rerouting(|client| async move { client.propose_routed(call.clone()).await }).await
+    }
+
+    async fn propose_routed(&self, mut call: Call) -> Result<CallReply, Error> {
         let shard = self.router().shard(call.key.as_bytes());
         // Apply recognizes a repeated idempotency key before the function runs.
         let paths = Some(&self.routes().paths).filter(|_| !self.has_idempotency_key());
@@ -124,7 +129,7 @@ impl Client {
             Read::Key { key, .. } => Some(tag(key.as_bytes())) != own,
             Read::Range { range, .. } => range_tag(range) != own,
         });
-        let is_elsewhere = |read: &Read| read.shard(self.router()).is_some_and(|it| it != shard);
+        let is_elsewhere = |read: &Read| read.shard(&self.router()).is_some_and(|it| it != shard);
         let skips_apply = paths.is_some_and(|it| it.predicts_crossing(&call))
             || call.reads.iter().any(is_elsewhere);
         let mut write = Request::Write { shard, request: None, command: Command::Call(call) };
@@ -256,8 +261,14 @@ impl Client {
         Query { cross_shard: true, ..self.to_query(call) }
     }
 
-    async fn run_query(&self, mut query: Query, at: ReadAt) -> Result<CoreQueryReply, Error> {
-        let shard = query.shard;
+    async fn run_query(&self, query: Query, at: ReadAt) -> Result<CoreQueryReply, Error> {
+        let query = &query;
+        self.rerouting(|client| async move { client.query_routed(query.clone(), at).await }).await
+    }
+
+    async fn query_routed(&self, mut query: Query, at: ReadAt) -> Result<CoreQueryReply, Error> {
+        let shard = self.router().shard(query.call.key.as_bytes());
+        query.shard = shard;
         let mut switches = 0..PATH_SWITCHES_MAX;
         let mut wait = None;
         loop {

@@ -117,9 +117,14 @@ impl fmt::Debug for Subscription {
 impl Poller {
     async fn run(mut self) {
         self.feed.joined().await;
+        let client = self.client.clone();
         loop {
+            self.client = client.pinned();
             let Err(error) = self.follow().await;
-            if !error.is_transient() {
+            if error.is_resharded() && self.client.router() != client.router() {
+                continue;
+            }
+            if !error.is_transient() && !error.is_resharded() {
                 return self.feed.end(error);
             }
             self.cursor = None;
@@ -235,7 +240,7 @@ async fn poll(client: Client, query: Query, seen: Option<LiveCursor>) -> Result<
     let seen = seen.map(Box::new);
     let send = |wait: Duration| {
         let request = Subscribe { query, seen, wait_ms: wait.as_millis() as u32 };
-        client.link().long_poll(shard, wait, request)
+        client.send_to_replica(shard, Some(wait), request)
     };
     let Some(reserved) = client.feeds().begin_poll(Instant::now() + wait) else {
         sleep(POLL_INTERVAL).await;

@@ -44,11 +44,7 @@ impl Functions<'_> {
         let of = component.map(to_component).transpose()?;
         let of_shard = |shard| {
             let after = position.0.get(&shard).copied().unwrap_or_default();
-            let request = request::CallLogs { shard, after, of: of.clone() };
-            async move {
-                let notes = self.client.send(shard, request).await?;
-                Ok((shard, notes))
-            }
+            request::CallLogs { shard, after, of: of.clone() }
         };
         let found = self.client.read_all_shards(of_shard).await?;
         let mut all = vec![];
@@ -65,8 +61,7 @@ impl Functions<'_> {
     /// Returns per-function metrics for all shards combined, since their leaders' processes
     /// started. If there are many functions, each shard tracks only those called first.
     pub async fn statistics(self) -> Result<Vec<FunctionStatistics>, Error> {
-        let of_shard = async |shard| self.client.send(shard, request::Statistics { shard }).await;
-        let found = self.client.read_all_shards(of_shard).await?;
-        Ok(FunctionStatistics::merge(found.into_iter().flatten()))
+        let found = self.client.read_all_shards(|shard| request::Statistics { shard }).await?;
+        Ok(FunctionStatistics::merge(found.into_iter().flat_map(|(_, all)| all)))
     }
 }

@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ShardId, Timestamp};
+use aspen_core::key::Key;
 use aspen_core::state::{FirstRun, NewTimer, Timer, TimerFilter, TimerId};
 use aspen_core::val::Val;
 use aspen_protocol::request;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 
 use crate::arguments::to_key;
+use crate::client::Client;
+use crate::client::layouts::Reroutes;
 use crate::error::Error;
 use crate::functions::calls::{to_call, to_component};
 use crate::handles::Timers;
@@ -46,9 +49,8 @@ impl<'a> Timers<'a> {
     ) -> Result<Timestamp, Error> {
         let call = to_call(to_component(component)?, function, name, args, vec![])?;
         let every_ms = every.map(|every| u64::try_from(every.as_millis()).unwrap_or(u64::MAX));
-        let shard = self.client.router().shard(call.key.as_bytes());
-        let command = Command::SetTimer(NewTimer { call, first, every_ms });
-        match self.client.must_propose(shard, &command).await? {
+        let name = call.key.clone();
+        match self.propose(&name, &Command::SetTimer(NewTimer { call, first, every_ms })).await? {
             Outcome::TimerSet { due } => Ok(due),
             _ => Err(Error::bad_outcome()),
         }
@@ -56,56 +58,84 @@ impl<'a> Timers<'a> {
 
     /// Deletes a timer. Returns false if it does not exist.
     pub async fn cancel(self, component: &str, name: impl AsRef<[u8]>) -> Result<bool, Error> {
-        let (shard, id) = self.locate(component, name)?;
-        self.change(shard, Command::CancelTimer(id)).await
+        let id = id_of(component, name)?;
+        has_changed(self.propose(&id.name.clone(), &Command::CancelTimer(id)).await?)
     }
 
     /// Makes a failed timer fire again, with the rights of its author. Returns false if the timer
     /// does not exist or has not failed.
     pub async fn retry(self, component: &str, name: impl AsRef<[u8]>) -> Result<bool, Error> {
-        let (shard, id) = self.locate(component, name)?;
-        self.change(shard, Command::RetryTimer(id)).await
+        let id = id_of(component, name)?;
+        has_changed(self.propose(&id.name.clone(), &Command::RetryTimer(id)).await?)
     }
 
     /// Resumes the timers that a restore paused. Returns false if none were paused. Requires the
     /// `admin` permission.
     pub async fn unpause(self) -> Result<bool, Error> {
-        let resumed = self.client.update_all_shards(|shard| self.change(shard, Command::Unpause));
+        let resumed = self.client.update_all_shards(|client, shard| async move {
+            has_changed(client.must_propose(shard, &Command::Unpause).await?)
+        });
         Ok(resumed.await?.contains(&true))
     }
 
     /// Returns the selected timers, shard by shard. Each page is read linearizably. Without a
-    /// component, requires the `admin` or `backup` permission.
+    /// component, requires the `admin` or `backup` permission. A reshard ends the stream with an
+    /// error; [`Self::list`] starts again instead.
     pub fn scan(self, filter: TimerFilter) -> impl Stream<Item = Result<Timer, Error>> + 'a {
-        let pages = move |shard| {
-            let first = request::Timers { shard, filter: filter.clone(), after: None };
-            stream::try_unfold(Some(first), move |request| async move {
-                let Some(request) = request else { return Ok::<_, Error>(None) };
-                let filter = request.filter.clone();
-                let page = self.client.send(shard, request).await?;
-                let next = page.next.map(|it| request::Timers { shard, filter, after: Some(it) });
-                Ok(Some((stream::iter(page.timers).map(Ok), next)))
-            })
-        };
-        stream::iter(self.client.router().all()).flat_map(pages).try_flatten().boxed()
+        let first = (self.client.pinned(), ShardId::new(0), None, Some(Reroutes::default()));
+        let pages = stream::try_unfold(first, move |(mut client, shard, after, mut reroutes)| {
+            let request = request::Timers { shard, filter: filter.clone(), after };
+            async move {
+                if !client.router().has(shard) {
+                    return Ok::<_, Error>(None);
+                }
+                let page = loop {
+                    match client.send(shard, request.clone()).await {
+                        // Only the first page can start again.
+                        Err(error)
+                            if reroutes
+                                .as_mut()
+                                .is_some_and(|it| it.retries(self.client, &error)) =>
+                        {
+                            client = self.client.pinned();
+                        }
+                        page => break page?,
+                    }
+                };
+                let next = ShardId::new(shard.get() + u16::from(page.next.is_none()));
+                Ok(Some((stream::iter(page.timers).map(Ok), (client, next, page.next, None))))
+            }
+        });
+        pages.try_flatten().boxed()
     }
 
     /// Returns the first `limit` timers of [`Self::scan`], sorted by component and name.
     pub async fn list(self, filter: TimerFilter, limit: usize) -> Result<Vec<Timer>, Error> {
-        let mut timers: Vec<Timer> = self.scan(filter).take(limit).try_collect().await?;
+        let filter = &filter;
+        let list = |client: Client| async move {
+            client.timers().scan(filter.clone()).take(limit).try_collect().await
+        };
+        let mut timers: Vec<Timer> = self.client.rerouting(list).await?;
         timers.sort_by_cached_key(Timer::id);
         Ok(timers)
     }
 
-    fn locate(self, component: &str, name: impl AsRef<[u8]>) -> Result<(ShardId, TimerId), Error> {
-        let id = TimerId { component: to_component(component)?, name: to_key(name)? };
-        Ok((self.client.router().shard(id.name.as_bytes()), id))
+    /// Proposes a command on the shard of a timer's name.
+    async fn propose(self, name: &Key, command: &Command) -> Result<Outcome, Error> {
+        let propose = |client: Client| async move {
+            client.must_propose(client.router().shard(name.as_bytes()), command).await
+        };
+        self.client.rerouting(propose).await
     }
+}
 
-    async fn change(self, shard: ShardId, command: Command) -> Result<bool, Error> {
-        match self.client.must_propose(shard, &command).await? {
-            Outcome::TimerChanged { existed } => Ok(existed),
-            _ => Err(Error::bad_outcome()),
-        }
+fn id_of(component: &str, name: impl AsRef<[u8]>) -> Result<TimerId, Error> {
+    Ok(TimerId { component: to_component(component)?, name: to_key(name)? })
+}
+
+fn has_changed(outcome: Outcome) -> Result<bool, Error> {
+    match outcome {
+        Outcome::TimerChanged { existed } => Ok(existed),
+        _ => Err(Error::bad_outcome()),
     }
 }

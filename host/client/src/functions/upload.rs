@@ -12,6 +12,7 @@ use aspen_core::refusal::Refusal;
 use bytes::Bytes;
 
 use crate::arguments::to_name;
+use crate::client::Client;
 use crate::client::requests::update_shards;
 use crate::error::Error;
 use crate::handles::Functions;
@@ -70,7 +71,14 @@ impl Functions<'_> {
         }
         let hash = ComponentHash::of(&bytes);
         let bytes = &bytes;
-        let store = |name| async move { self.store(&name, bytes, hash, progress).await };
+        let progress = &progress;
+        let store = |name| async move {
+            let name = &name;
+            let store = |client: Client| async move {
+                client.functions().store(name, bytes, hash, progress).await
+            };
+            self.client.rerouting(store).await
+        };
         let deployment = Deployment { alias: &name, canary: None, allow: self.allow };
         self.deploy_with(deployment, hash, Some(bytes), None, store).await.map(|()| hash)
     }

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use aspen_core::codec::{append, encoded_len};
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LayoutId, ShardId};
 use aspen_core::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use aspen_core::sync::Mutex;
 use aspen_protocol::batch::{Queue, begin, queue_of};
@@ -35,7 +35,7 @@ const YIELDS_MAX: usize = 8;
 pub(super) struct OpenBatches {
     /// The latest batch in each queue. The reference is weak because the task that sends a batch
     /// owns it.
-    latest: Mutex<BTreeMap<Queue, Weak<SharedBatch>>>,
+    latest: Mutex<BTreeMap<(Queue, LayoutId), Weak<SharedBatch>>>,
     /// The number of requests added to any batch so far.
     added: AtomicUsize,
     /// Each request to a leader holds a reference until its caller receives the response.
@@ -67,12 +67,16 @@ impl Batch {
 
 impl Link {
     /// Adds a request to a batch. Returns `None` if it must be sent on its own.
-    pub(super) fn enqueue(self: &Arc<Self>, request: &Request) -> Option<oneshot::Receiver<Reply>> {
+    pub(super) fn enqueue(
+        self: &Arc<Self>,
+        layout: LayoutId,
+        request: &Request,
+    ) -> Option<oneshot::Receiver<Reply>> {
         let (queue, weight) = queue_of(request).filter(|_| !self.is_closed())?;
         let space = BATCH_BYTES_MAX.checked_sub(encoded_len(request))?;
         self.batches.added.fetch_add(1, Ordering::Relaxed);
         let mut open = self.batches.latest.lock();
-        let latest = open.entry(queue).or_default();
+        let latest = open.entry((queue, layout)).or_default();
         if let Some(shared) = latest.upgrade()
             && let Some(batch) = &mut *shared.lock()
             && batch.encoded.len() <= space
@@ -89,11 +93,16 @@ impl Link {
         | Queue::Queries(shard)
         | Queue::Writes(shard)
         | Queue::CrossShard(shard)) = queue;
-        tokio::spawn(self.clone().send_batch(shard, shared));
+        tokio::spawn(self.clone().send_batch(shard, layout, shared));
         Some(reply)
     }
 
-    async fn send_batch(self: Arc<Self>, shard: ShardId, shared: Arc<SharedBatch>) {
+    async fn send_batch(
+        self: Arc<Self>,
+        shard: ShardId,
+        layout: LayoutId,
+        shared: Arc<SharedBatch>,
+    ) {
         let added = || self.batches.added.load(Ordering::Relaxed);
         // A client with a single active request is unlikely to have another one ready.
         let is_alone = Arc::strong_count(&self.batches.active) <= 2;
@@ -107,7 +116,7 @@ impl Link {
         let batch = shared.lock().take();
         let Batch { encoded, mut callers, .. } = batch.unwrap_or_default();
         callers.retain(|(caller, _)| !caller.is_closed());
-        let mut body = begin(self.latest_time(), self.layout());
+        let mut body = begin(self.latest_time(), layout);
         body.reserve(encoded.len());
         callers.iter().for_each(|(_, at)| body.extend_from_slice(&encoded[at.clone()]));
         let target = Target::Leader(shard);

@@ -115,6 +115,7 @@ impl Link {
             match self.send_to_node(&node, request::Cluster).await {
                 Ok(info) => {
                     self.table().learn_if_newer(&info);
+                    self.learn_layouts(&info);
                     return Ok(());
                 }
                 Err(error) => {
@@ -150,6 +151,7 @@ impl Link {
         while let Some((node, response)) = requests.next().await {
             match response {
                 Attempt::Done(Response::Cluster(info)) => {
+                    self.learn_layouts(&info);
                     let mut table = self.table();
                     table.learn(&info);
                     table.prefer(&node);

@@ -189,8 +189,10 @@ mod tests {
     /// node was polled, and the response's `repeated` flag.
     async fn send(is_first_dead: bool, round_trip: Duration) -> (Duration, usize, bool) {
         let (link, transport) = link(is_first_dead, round_trip, Duration::from_secs(5));
-        let delivery =
-            Arc::new(link).send_to_leader(SHARD, Duration::ZERO, &Request::Cluster).await.unwrap();
+        let delivery = Arc::new(link)
+            .send_to_leader((SHARD, Default::default()), Duration::ZERO, &Request::Cluster)
+            .await
+            .unwrap();
         let requests = *transport.second_polls.lock();
         (transport.started.elapsed(), requests, delivery.repeated)
     }
@@ -215,8 +217,10 @@ mod tests {
         let (_, transport) = link(false, Duration::ZERO, Duration::ZERO);
         let only_first = vec![transport.nodes[0]];
         let link = Link::new(transport, only_first, RESPONDS_AFTER * 8, RESPONDS_AFTER / 100);
-        let delivery =
-            Arc::new(link).send_to_leader(SHARD, Duration::ZERO, &Request::Cluster).await.unwrap();
+        let delivery = Arc::new(link)
+            .send_to_leader((SHARD, Default::default()), Duration::ZERO, &Request::Cluster)
+            .await
+            .unwrap();
         assert!(delivery.repeated);
     }
 

@@ -75,7 +75,13 @@ fn link(round_trips: &[u16]) -> (Arc<Link>, Arc<Network>) {
 /// Sends one request, and returns the nodes that were contacted.
 async fn contacted((link, network): &(Arc<Link>, Arc<Network>), target: Target) -> Vec<u16> {
     let before = network.sent.lock().len();
-    link.request(target, TIMEOUT, request::CloseView { view: ViewId::new(1) }).await.unwrap();
+    link.request(
+        (target, Default::default()),
+        TIMEOUT,
+        request::CloseView { view: ViewId::new(1) },
+    )
+    .await
+    .unwrap();
     network.sent.lock()[before..].to_vec()
 }
 
@@ -149,7 +155,10 @@ async fn slow_write_is_sent_again_only_if_it_is_small() {
         let name = crate::arguments::to_name("a").unwrap();
         let command = Command::Upload(Upload { name, bytes: vec![0; bytes].into() });
         let write = Request::Write { shard: SHARD, request: None, command };
-        let delivery = link(&[8_000]).0.send_to_leader(SHARD, Duration::ZERO, &write).await;
+        let delivery = link(&[8_000])
+            .0
+            .send_to_leader((SHARD, Default::default()), Duration::ZERO, &write)
+            .await;
         assert_eq!(delivery.unwrap().repeated, is_repeated);
     }
 }
@@ -158,7 +167,11 @@ async fn slow_write_is_sent_again_only_if_it_is_small() {
 async fn timeout_ends_a_transfer_that_is_making_progress() {
     let (link, network) = link(&[40_000]);
     network.is_progressing.store(true, Ordering::Relaxed);
-    let error = link.send_to_leader(SHARD, Duration::ZERO, &Request::Cluster).await.err().unwrap();
+    let error = link
+        .send_to_leader((SHARD, Default::default()), Duration::ZERO, &Request::Cluster)
+        .await
+        .err()
+        .unwrap();
     assert_eq!(error.in_write().kind(), ErrorKind::OutcomeUnknown);
 }
 
@@ -202,7 +215,9 @@ impl Transport for Replaced {
 async fn redirect_to_an_unknown_node_updates_the_members() {
     let new = node(2);
     let link = Link::new(Arc::new(Replaced(new)), vec![node(1)], TIMEOUT, TIMEOUT);
-    link.send(Target::Leader(SHARD), TIMEOUT, &Request::Status, None).await.unwrap();
+    link.send((Target::Leader(SHARD), Default::default()), TIMEOUT, &Request::Status, None)
+        .await
+        .unwrap();
     assert_eq!(link.nodes(), [new]);
 }
 

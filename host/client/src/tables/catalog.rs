@@ -109,6 +109,12 @@ impl Tables<'_> {
     /// # Errors
     /// `FailedPrecondition` if the table exists, or if the descriptor has an unfinished change.
     pub async fn adopt(self, table: &Descriptor) -> Result<(), Error> {
+        self.client
+            .rerouting(|client| async move { client.tables().adopt_routed(table).await })
+            .await
+    }
+
+    async fn adopt_routed(self, table: &Descriptor) -> Result<(), Error> {
         let name = &table.name;
         let refused = |reason| Err(Error::precondition(format!("table {name} {reason}")));
         if table.state != TableState::Ready {
@@ -142,8 +148,15 @@ impl Tables<'_> {
     /// Returns once every shard has this descriptor or a later one. An unavailable shard does not
     /// delay the others.
     pub(super) async fn distribute(self, table: &Descriptor) -> Result<(), Error> {
-        let shards = self.client.router().all().skip(1);
-        join_all(shards.map(|shard| self.copy_to(shard, table))).await.into_iter().collect()
+        self.client
+            .rerouting(|client| async move {
+                let copy = |shard| client.tables().copy_to(shard, table);
+                join_all(client.router().all().skip(1).map(copy).collect::<Vec<_>>())
+                    .await
+                    .into_iter()
+                    .collect()
+            })
+            .await
     }
 
     async fn copy_to(self, shard: ShardId, table: &Descriptor) -> Result<(), Error> {

@@ -15,6 +15,7 @@ use aspen_tables::descriptor::Descriptor;
 use aspen_tables::layout;
 use futures::TryStreamExt;
 
+use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::handles::Tables;
 use crate::options::{ReadAt, ScanOptions};
@@ -79,7 +80,12 @@ impl Tables<'_> {
     }
 
     async fn differences(self, table: &str) -> Result<Vec<Difference>, Error> {
-        let router = self.client.router();
+        let find = |client: Client| async move { client.tables().routed_differences(table).await };
+        self.client.rerouting(find).await
+    }
+
+    async fn routed_differences(self, table: &str) -> Result<Vec<Difference>, Error> {
+        let router = &self.client.router();
         // In reverse order, the originals precede the copies.
         let options = ScanOptions::default().at(ReadAt::Snapshot).reverse(true);
         let range = KeyRange::prefix(layout::prefix(table, ""));

@@ -30,9 +30,9 @@ pub struct Transaction {
 
 impl Transaction {
     /// Starts an attempt with the records returned by the last conflict.
-    pub(super) fn new(client: Client, present: CurrentRecords) -> Self {
+    pub(super) fn new(client: &Client, present: CurrentRecords) -> Self {
         let state = ReadWriteSet { present, ..ReadWriteSet::default() };
-        Self { client, state: Arc::new(Mutex::new(state)) }
+        Self { client: client.pinned(), state: Arc::new(Mutex::new(state)) }
     }
 
     fn locked(&self) -> MutexGuard<'_, ReadWriteSet> {
@@ -56,12 +56,13 @@ impl Transaction {
             if let Some(record) = set.recall(&key) {
                 return Ok(record.map(|record| record.value));
             }
-            let reads = set.read_set(|other| other == shard, self.client.router());
+            let reads = set.read_set(|other| other == shard, &self.client.router());
             (shard, reads, set.ranges.on(shard))
         };
         let consistency = Consistency::Linearizable;
-        let read = self.client.read_checked(shard, vec![key.clone()], reads, consistency).await?;
-        let records = read.map_err(|outcome| self.reject(outcome))?;
+        let read = self.client.read_checked(shard, vec![key.clone()], reads, consistency).await;
+        let records =
+            read.map_err(|error| self.restart(error))?.map_err(|outcome| self.reject(outcome))?;
         let mut set = self.locked();
         set.moved_to(records.revision, &ranges);
         let record = records.records.into_iter().next().ok_or_else(Error::protocol)?;
@@ -118,7 +119,7 @@ impl Transaction {
     async fn page(&self, shard: ShardId, range: KeyRange, limit: usize) -> Result<Page, Error> {
         let (reads, ranges) = {
             let set = self.locked();
-            (set.read_set(|other| other == shard, self.client.router()), set.ranges.on(shard))
+            (set.read_set(|other| other == shard, &self.client.router()), set.ranges.on(shard))
         };
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
         let scan = ScanRequest {
@@ -132,7 +133,7 @@ impl Transaction {
             consistency: Consistency::Linearizable,
             view: None,
         };
-        let page = self.client.read_page(scan).await?;
+        let page = self.client.read_page(scan).await.map_err(|error| self.restart(error))?;
         let page = page.map_err(|outcome| self.reject(outcome))?;
         if page.more && page.items.is_empty() {
             return Err(Error::protocol());
@@ -186,12 +187,25 @@ impl Transaction {
         Error::new(ErrorKind::Conflict, "data read by the transaction has changed")
     }
 
+    /// Converts the error of a read that a reshard has interrupted, so that the closure runs again.
+    fn restart(&self, error: Error) -> Error {
+        if !error.is_resharded() {
+            return error;
+        }
+        self.locked().changed = Some(CurrentRecords::new());
+        Error::new(ErrorKind::Conflict, "the shard count has changed during the transaction")
+    }
+
+    pub(super) fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Takes the current records if an earlier read was invalidated.
     ///
     /// A closure may fail because its reads on different shards contradict each other, so those
     /// reads are validated first. If the validation cannot run, the closure's error stands.
     pub(super) async fn take_changed(&self, has_failed: bool) -> Option<CurrentRecords> {
-        let router = self.client.router();
+        let router = &self.client.router();
         let reads = {
             let mut set = self.locked();
             if set.changed.is_some() || !has_failed {
@@ -236,7 +250,7 @@ impl Transaction {
             return Err(error);
         }
         let then = set.writes.values().cloned().map(Into::into).collect();
-        let reads = set.read_set(|_| true, self.client.router());
+        let reads = set.read_set(|_| true, &self.client.router());
         Ok(Transact { return_values: !reads.is_empty(), reads, then, otherwise: None })
     }
 
@@ -247,6 +261,7 @@ impl Transaction {
     ) -> Result<Result<T, CurrentRecords>, Error> {
         let error = match committed {
             Ok(committed) => return Ok(Ok(committed)),
+            Err(error) if error.is_resharded() => return Ok(Err(CurrentRecords::new())),
             Err(error) => error,
         };
         let outcome = match (error.revision(), error.refusal()) {

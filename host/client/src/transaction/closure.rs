@@ -142,7 +142,7 @@ impl Attempts {
             self.known.clear();
         }
         self.started += 1;
-        Ok(Transaction::new(self.client.clone(), std::mem::take(&mut self.known)))
+        Ok(Transaction::new(&self.client, std::mem::take(&mut self.known)))
     }
 
     /// Finishes an attempt, given the result of the application's code. Returns `None` if the
@@ -185,7 +185,8 @@ impl Attempts {
             // The first request's own writes may be the reason that this one failed.
             (None, Err(error)) => Ok(self.client.recall(arguments).await?.ok_or(error)),
             (None, Ok(result)) => {
-                let committed = self.client.commit_once(transaction.build()?, arguments, result);
+                let committed =
+                    transaction.client().commit_once(transaction.build()?, arguments, result);
                 transaction.retry_on_conflict(committed.await)?.map(Ok)
             }
         };

@@ -14,9 +14,9 @@
 use std::time::Duration;
 
 use aspen_core::change::ChangeSet;
-use aspen_core::ids::{Revision, ShardId, Timestamp};
+use aspen_core::ids::{ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_protocol::{ChangesFrom, ChangesRequest, request};
+use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, request};
 use futures::future::try_join_all;
 use futures::stream::{Stream, unfold};
 
@@ -27,6 +27,9 @@ use crate::watch::{Watch, WatchFrom, WatchOptions};
 
 /// The interval between batches. Commits within one interval are delivered together.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long one request waits for a shard to apply a reshard, in milliseconds.
+const SWITCH_WAIT_MS: u32 = 100;
 
 /// All changes between two timestamps.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +43,7 @@ pub struct ChangeBatch {
 /// A watch that delivers consistent batches. The watch is closed when it is dropped.
 #[derive(Debug)]
 pub struct OrderedWatch {
+    /// The client, pinned to the layout of `positions`.
     client: Client,
     range: KeyRange,
     options: WatchOptions,
@@ -67,22 +71,16 @@ impl Client {
         range: impl Into<KeyRange>,
         options: WatchOptions,
     ) -> Result<OrderedWatch, Error> {
-        let (range, positions) = self.positions(range.into(), &options.from)?;
         let time = match options.from {
             WatchFrom::Time(time) => time,
             _ => Timestamp::default(),
         };
         // This watch only signals changes; the shards are read when a batch is due.
         let keys = WatchOptions::default().keys_only(true).from(options.from.clone());
-        let changes = self.watch(range.clone(), keys).await?;
-        // Resolve "now" to the current positions.
-        let reported =
-            changes.positions().zip(positions).map(|(reported, (shard, from))| match from {
-                ChangesFrom::Now => (shard, ChangesFrom::After(reported)),
-                from => (shard, from),
-            });
-        let positions = reported.collect();
-        let client = self.clone();
+        let changes = self.watch(range, keys).await?;
+        let (client, range) = (changes.client.clone(), changes.range.clone());
+        let positions =
+            changes.positions().map(|(shard, at)| (shard, ChangesFrom::After(at))).collect();
         let later = vec![];
         let waiting = None;
         Ok(OrderedWatch { client, range, options, time, waiting, positions, later, changes })
@@ -120,36 +118,50 @@ impl OrderedWatch {
 
     /// Reads all shards up to `time`.
     async fn batch(&mut self, time: Timestamp) -> Result<ChangeBatch, Error> {
-        let of_shard = |(shard, from): &(ShardId, ChangesFrom)| self.read(*shard, *from, time);
-        let read = try_join_all(self.positions.iter().map(of_shard)).await?;
-        let mut all = std::mem::take(&mut self.later);
-        for ((_, from), (through, sets)) in self.positions.iter_mut().zip(read) {
-            *from = ChangesFrom::After(through);
-            all.extend(sets.into_iter().filter(|set| set.time > self.time));
+        loop {
+            let of_shard = |(shard, from): &(ShardId, ChangesFrom)| self.read(*shard, *from, time);
+            let pages =
+                try_join_all(self.positions.iter().map(of_shard).collect::<Vec<_>>()).await?;
+            let ended = Vec::from_iter(pages.iter().filter_map(|page| page.next_layout));
+            for ((_, from), page) in self.positions.iter_mut().zip(pages) {
+                *from = ChangesFrom::After(page.through);
+                self.later.extend(page.sets.into_iter().filter(|set| set.time > self.time));
+            }
+            let Some(next) = ended.first() else { break };
+            if ended.len() == self.positions.len() {
+                self.client = self.client.pinned_to(next);
+                let shards = self.client.shards_of(&self.range).into_iter();
+                self.positions = shards.map(|it| (it, ChangesFrom::After(next.revision))).collect();
+            }
         }
+        let all = std::mem::take(&mut self.later);
         let (mut sets, later): (Vec<_>, Vec<_>) = all.into_iter().partition(|set| set.time <= time);
         sets.sort_by_key(|set| (set.time, set.shard, set.revision));
         (self.later, self.time) = (later, time);
         Ok(ChangeBatch { time, sets })
     }
 
-    /// Reads one shard's changes at least up to a timestamp. Returns the revision reached.
+    /// Reads one shard's changes at least up to a timestamp, or to the end of the layout.
     async fn read(
         &self,
         shard: ShardId,
         mut from: ChangesFrom,
         time: Timestamp,
-    ) -> Result<(Revision, Vec<ChangeSet>), Error> {
+    ) -> Result<ChangesPage, Error> {
         let range = self.range.clone();
         let passed = request::Watermark { shard, range: range.clone(), time };
-        let revision = self.client.send(shard, passed).await?;
-        let mut all = vec![];
+        let revision = match self.client.send(shard, passed).await {
+            Err(error) if error.is_resharded() => None,
+            revision => Some(revision?),
+        };
+        let mut sets = vec![];
         loop {
-            let request: ChangesRequest = request(shard, range.clone(), &self.options, 1);
+            let mut request: ChangesRequest = request(shard, range.clone(), &self.options, 1);
+            request.wait_ms = if revision.is_none() { SWITCH_WAIT_MS } else { 0 };
             let page = self.client.read_changes(ChangesRequest { from, ..request }).await?;
-            all.extend(page.sets);
-            if page.through >= revision {
-                return Ok((page.through, all));
+            sets.extend(page.sets);
+            if page.next_layout.is_some() || revision.is_some_and(|it| page.through >= it) {
+                return Ok(ChangesPage { sets, ..page });
             }
             from = ChangesFrom::After(page.through);
         }

@@ -12,6 +12,7 @@ use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
+use aspen_core::placement::ShardLayout;
 use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency};
 use futures::FutureExt;
 use tokio::task::JoinHandle;
@@ -37,6 +38,8 @@ pub struct Source {
     page: vec::IntoIter<ChangeSet>,
     /// The last revision that the page covers.
     through: Revision,
+    /// The layout that follows the page, if it is the last one of its own.
+    next_layout: Option<ShardLayout>,
 }
 
 /// An in-flight page request for the source at index `at`.
@@ -97,7 +100,7 @@ impl Source {
         let reported = Revision::default();
         let page = vec![].into_iter();
         let through = Revision::default();
-        Source { request, reported, page, through }
+        Source { request, reported, page, through, next_layout: None }
     }
 
     /// Resolves the start position and fetches the first changes.
@@ -106,10 +109,30 @@ impl Source {
         let page = client.read_changes(self.request.clone()).await?;
         self.reported = page.after;
         self.take(page);
+        Ok(self.polling(client))
+    }
+
+    /// Starts after the first revision of a layout.
+    pub fn after(self, client: &Client, revision: Revision) -> Source {
+        Source { reported: revision, through: revision, ..self }.polling(client)
+    }
+
+    /// Makes the further requests long polls.
+    fn polling(mut self, client: &Client) -> Source {
         let wait = u32::try_from(client.link().attempt_timeout().as_millis() * WAIT_ATTEMPTS);
         self.request.wait_ms = wait.unwrap_or(u32::MAX).min(CHANGES_WAIT_MS_MAX);
         self.request.consistency = Consistency::Stale { max_age_ms: STALE_MS_MAX };
-        Ok(self)
+        self
+    }
+
+    /// Returns the revision after which the first page starts, until a change is delivered.
+    pub fn start(&self) -> Revision {
+        self.reported
+    }
+
+    /// Returns the next layout, once all changes under this one have been delivered.
+    pub fn next_layout(&self) -> Option<ShardLayout> {
+        self.next_layout.filter(|_| !self.has_next())
     }
 
     /// Returns the shard.
@@ -138,12 +161,15 @@ impl Source {
 
     /// Advances to the next page.
     pub fn take(&mut self, page: ChangesPage) {
-        self.through = page.through;
+        (self.through, self.next_layout) = (page.through, page.next_layout);
         self.page = page.sets.into_iter();
     }
 
-    /// Starts fetching the next page after a delay.
-    pub fn fetch(&self, client: &Client, at: usize, pause: Duration) -> Fetch {
+    /// Starts fetching the next page after a delay, unless the layout has ended.
+    pub fn fetch(&self, client: &Client, at: usize, pause: Duration) -> Option<Fetch> {
+        if self.next_layout.is_some() {
+            return None;
+        }
         let from = ChangesFrom::After(self.through);
         let request = ChangesRequest { from, ..self.request.clone() };
         let client = client.clone();
@@ -153,7 +179,7 @@ impl Source {
             }
             client.read_changes(request).await
         });
-        Fetch { at, page }
+        Some(Fetch { at, page })
     }
 }
 
@@ -166,7 +192,7 @@ impl Client {
 
         let response = match consistency {
             Consistency::Linearizable => self.send(shard, request).await,
-            Consistency::Stale { .. } => self.link().long_poll(shard, wait, request).await,
+            Consistency::Stale { .. } => self.send_to_replica(shard, Some(wait), request).await,
         };
         response.map_err(|error| error.about(shard))
     }

@@ -15,6 +15,7 @@ use crate::get::only;
 /// A key's retained changes, paginated.
 #[derive(Debug)]
 pub struct Versions {
+    /// The client, pinned to the layout that is being read.
     client: Client,
     request: ChangesRequest,
     is_exhausted: bool,
@@ -24,8 +25,9 @@ impl Client {
     /// Returns a key's retained changes, each with its timestamp, cause and previous record.
     pub fn versions(&self, key: impl AsRef<[u8]>) -> Result<Versions, Error> {
         let key = to_key(key)?;
+        let client = self.pinned_to(&self.layouts().first().copied().unwrap_or_default());
         let request = ChangesRequest {
-            shard: self.router().shard(key.as_bytes()),
+            shard: client.router().shard(key.as_bytes()),
             from: ChangesFrom::Start,
             range: only(&key),
             keys_only: false,
@@ -34,7 +36,7 @@ impl Client {
             wait_ms: 0,
             consistency: Consistency::Linearizable,
         };
-        Ok(Versions { client: self.clone(), request, is_exhausted: false })
+        Ok(Versions { client, request, is_exhausted: false })
     }
 }
 
@@ -52,6 +54,11 @@ impl Versions {
             };
             self.is_exhausted = !page.more;
             self.request.from = ChangesFrom::After(page.through);
+            if let Some(next) = page.next_layout {
+                self.client = self.client.pinned_to(&next);
+                self.request.shard = next.router.shard(&self.request.range.start);
+                (self.request.from, self.is_exhausted) = (ChangesFrom::Start, false);
+            }
             if !page.sets.is_empty() {
                 return Ok(Some(page.sets));
             }

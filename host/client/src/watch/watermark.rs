@@ -4,8 +4,10 @@
 //! or before the watermark's timestamp. A watermark costs one log entry per shard, unless the shard
 //! already has later entries.
 
+use std::cmp::Ordering;
+
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::ids::{Revision, ShardId, Timestamp};
+use aspen_core::ids::{LayoutId, Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
 use aspen_protocol::request;
 use futures::future::try_join_all;
@@ -20,13 +22,18 @@ pub struct Watermark {
     pub time: Timestamp,
     /// For each shard, the revision above which all changes are later than `time`.
     revisions: Vec<(ShardId, Revision)>,
+    layout: LayoutId,
 }
 
 impl Client {
     /// Returns a watermark that covers everything committed to a range before this call.
     pub async fn watermark(&self, range: impl Into<KeyRange>) -> Result<Watermark, Error> {
-        let range = range.into();
-        let shards = self.shards_of(&range);
+        let range = &range.into();
+        self.rerouting(|client| async move { client.routed_watermark(range).await }).await
+    }
+
+    async fn routed_watermark(&self, range: &KeyRange) -> Result<Watermark, Error> {
+        let shards = self.shards_of(range);
         let time = async |shard| self.send(shard, request::Time { shard }).await;
         let times = try_join_all(shards.iter().copied().map(time)).await?;
         let time = times.into_iter().max().unwrap_or_default();
@@ -38,7 +45,7 @@ impl Client {
             Ok::<_, Error>((shard, revision))
         };
         let revisions = try_join_all(shards.into_iter().map(pass)).await?;
-        Ok(Watermark { time, revisions })
+        Ok(Watermark { time, revisions, layout: self.router().layout() })
     }
 }
 
@@ -48,9 +55,19 @@ impl Watermark {
         self.revisions.iter().map(|(_, revision)| revision.get()).sum()
     }
 
-    /// Returns true if `reported` has reached the watermark on this shard.
-    pub(super) fn is_reached(&self, shard: ShardId, reported: Revision) -> bool {
+    /// Returns true if a watch with these positions under `layout` has reached the watermark.
+    pub(super) fn is_reached(
+        &self,
+        layout: LayoutId,
+        mut positions: impl Iterator<Item = (ShardId, Revision)>,
+    ) -> bool {
+        let has_reached = |(shard, reported)| {
+            self.revisions.iter().all(|(of, revision)| *of != shard || *revision <= reported)
+        };
+        let is_audit_log = self.revisions.iter().any(|it| it.0 == ShardId::SYSTEM);
+        let order = if is_audit_log { Ordering::Equal } else { layout.cmp(&self.layout) };
         is_injected(Bug::ReorderedWatermark)
-            || self.revisions.iter().all(|(of, revision)| *of != shard || *revision <= reported)
+            || order.is_gt()
+            || (order.is_eq() && positions.all(has_reached))
     }
 }

@@ -5,7 +5,7 @@
 //! the range shrink, and concurrently written keys may or may not be deleted. After an error,
 //! repeat the call to resume.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use aspen_core::entry::Command;
@@ -51,16 +51,29 @@ impl Client {
         range: impl Into<KeyRange>,
         removed: impl Fn(u64) + Sync,
     ) -> Result<u64, Error> {
-        let range = range.into();
+        let range = &range.into();
+        let total = AtomicU64::new(0);
+        let removed = &|keys| {
+            total.fetch_add(keys, Ordering::Relaxed);
+            removed(keys);
+        };
+        self.rerouting(|client| async move { client.delete_routed(range, removed).await }).await?;
+        Ok(total.into_inner())
+    }
+
+    async fn delete_routed(
+        &self,
+        range: &KeyRange,
+        removed: &(impl Fn(u64) + Sync),
+    ) -> Result<u64, Error> {
         let next_step = Mutex::new(Instant::now());
-        self.check_no_tables(&range).await?;
+        self.check_no_tables(range).await?;
         let has_deleted = AtomicBool::new(false);
         let has_failed = AtomicBool::new(false);
         let removed = |keys| {
             has_deleted.store(true, Ordering::Relaxed);
             removed(keys);
         };
-        let range = &range;
         let next_step = &next_step;
         let removed = &removed;
         let has_failed = &has_failed;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use crate::access::{Tenant, is_within_share};
 use crate::apply::context::Context;
 use crate::apply::scope::intersect;
-use crate::entry::{Outcome, Upload};
+use crate::entry::{Aliases, Outcome, Upload};
 use crate::function::Functions;
 use crate::ids::{ComponentHash, Fuel, Name, Owner};
 use crate::limits::{
@@ -109,18 +109,69 @@ pub fn store<S: State>(
         return Ok(Outcome::Refused(refusal));
     }
     if !state.has_component(&component)? {
-        let mut header = state.header();
-        if header.components as usize >= COMPONENTS_MAX {
+        if state.header().components as usize >= COMPONENTS_MAX {
             return Ok(Outcome::Refused(Refusal::TooManyComponents));
         }
-        header.components += 1;
-        header.large_components += u64::from(bytes.len() > COMPONENT_BYTES_MAX);
-        state.set_header(header);
-        state.set_component(&component, bytes);
+        add(state, &component, bytes);
     }
     set(state, deploy, name, component, None)?;
     functions.prepare(&component, bytes);
     Ok(Outcome::Uploaded { component })
+}
+
+fn add<S: State>(state: &mut S, component: &ComponentHash, bytes: &Bytes) {
+    let mut header = state.header();
+    header.components += 1;
+    header.large_components += u64::from(bytes.len() > COMPONENT_BYTES_MAX);
+    state.set_header(header);
+    state.set_component(component, bytes);
+}
+
+/// Returns the bytes of a component that has been uploaded in parts.
+pub type Uploaded<'a, S> =
+    &'a mut dyn FnMut(&mut S, &ComponentHash) -> Result<Option<Bytes>, HostError>;
+
+/// Replaces a range of aliases on a shard that serves no calls. Returns the first component that is
+/// neither stored nor `uploaded`; until it is, its aliases are stored without it. The catalog log is
+/// unchanged, because the cluster's aliases are.
+pub fn import_aliases<S: State>(
+    state: &mut S,
+    page: &Aliases,
+    uploaded: Uploaded<'_, S>,
+) -> Result<Option<ComponentHash>, HostError> {
+    let mut former = BTreeSet::new();
+    for (name, alias) in state.aliases()? {
+        if page.after.as_ref() < Some(&name) && page.through.as_ref().is_none_or(|it| name <= *it) {
+            former.extend(alias.components().copied());
+            state.remove_alias(&name);
+        }
+    }
+    let mut missing = None;
+    for (name, alias) in &page.aliases {
+        let mut is_stored = |target: &AliasTarget| {
+            let component = &target.component;
+            if !exists(state, component)? {
+                let Some(bytes) = uploaded(state, component)? else {
+                    missing = missing.or(Some(*component));
+                    return Ok(false);
+                };
+                add(state, component, &bytes);
+            }
+            Ok::<_, HostError>(true)
+        };
+        let mut stored = Alias { history: vec![], canary: None, fuel_limit: alias.fuel_limit };
+        for target in &alias.history {
+            stored.history.extend(is_stored(target)?.then(|| target.clone()));
+        }
+        if stored.history.is_empty() {
+            continue;
+        }
+        if let Some(canary) = &alias.canary {
+            stored.canary = is_stored(&canary.target)?.then(|| canary.clone());
+        }
+        state.set_alias(name, Arc::new(stored));
+    }
+    sweep(state, former).map(|_| missing)
 }
 
 /// Points an alias to a stored component.

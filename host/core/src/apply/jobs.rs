@@ -25,6 +25,9 @@ pub fn start<S: State>(
     if context.shard != Job::SHARD || !spec.is_valid() {
         return Ok(Refusal::BadJob.into());
     }
+    if state.header().reshard.is_undecided() {
+        return Ok(Refusal::Resharding.into());
+    }
     let all = Job::all(state)?;
     let (running, finished): (Vec<_>, Vec<_>) = all.iter().partition(|job| job.is_running());
     match running.iter().find(|job| job.spec.overlaps(spec)) {

@@ -10,14 +10,12 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use crate::apply::context::Context;
 use crate::bug::{Bug, is_injected};
 use crate::entry::Outcome;
 use crate::key::{Key, Pattern, Value, is_internal};
 use crate::refusal::{QuotaUnit, Refusal};
-use crate::state::{Amount, CatalogItem, Quota, QuotaLimit, State};
+use crate::state::{Amount, CatalogItem, Ownership, Quota, QuotaLimit, Resharding, State};
 use crate::transaction::{Operation, Transact, WriteOp};
 use crate::two_phase::{Branch, PartVote};
 use crate::view::HostError;
@@ -34,16 +32,15 @@ pub fn set<S: State>(
     prefix: &Pattern,
     limit: Option<QuotaLimit>,
 ) -> Result<Outcome, HostError> {
+    let Resharding { shard, to: router, .. } = state.header().reshard;
+    let next = state.header().reshard.is_undecided().then_some(Ownership { router, shard });
     let quotas = &mut state.resident_mut().quotas;
     let before = quotas.get(prefix.begin()).map(|quota| quota.limit);
     match (limit, quotas.get(prefix.begin()).cloned()) {
         (None, _) => quotas.remove(prefix.begin()),
         (Some(limit), Some(quota)) => quotas.set(Quota { limit, ..quota }),
         (Some(limit), None) if quotas.has_capacity() => {
-            let used = Amount::default();
-            let cursor = Some(Bytes::new());
-            let quota =
-                Quota { prefix: prefix.to_prefix(), limit, used, cursor }.count_next(state)?;
+            let quota = Quota::new(prefix, limit, next).count_next(state)?;
             state.resident_mut().quotas.set(quota);
         }
         (Some(_), None) => return Ok(Outcome::Refused(Refusal::TooManyQuotas)),
@@ -59,6 +56,15 @@ pub fn count<S: State>(state: &mut S) -> Result<(), HostError> {
         state.resident_mut().quotas.set(quota);
     }
     Ok(())
+}
+
+/// Like [`count`], for the usage after a reshard. Returns true once every quota is counted.
+pub fn count_next_layout<S: State>(state: &mut S) -> Result<bool, HostError> {
+    if let Some(quota) = state.resident().quotas.first_uncounted_next() {
+        let quota = quota.count_next_layout(state)?;
+        state.resident_mut().quotas.set(quota);
+    }
+    Ok(state.resident().quotas.first_uncounted_next().is_none())
 }
 
 /// Returns a refusal if the combined writes exceed a quota, or add data under the space alarm.

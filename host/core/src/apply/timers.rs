@@ -116,7 +116,11 @@ pub fn fire<S: State>(
     context: &Context,
     run: &TimerRun,
 ) -> Result<Effect, HostError> {
-    let Some(record) = state.get(&run.key)? else { return Ok(Outcome::Ticked.into()) };
+    // The leader may have read the timer before a reshard moved it.
+    let is_owned = context.check_shard([&run.key].into_iter()).is_ok();
+    let Some(record) = state.get(&run.key)?.filter(|_| is_owned) else {
+        return Ok(Outcome::Ticked.into());
+    };
     let timer = Timer::decode(&record.value)?;
     let is_due = record.mod_revision == run.revision && timer.due <= context.time;
     if (!is_due && !is_injected(Bug::StaleTimer)) || state.header().timers_paused {

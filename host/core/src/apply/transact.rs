@@ -14,7 +14,7 @@ use crate::apply::{guard, quotas, reads};
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::entry::Outcome;
-use crate::ids::{Caller, LeaseId, Owner, Timestamp};
+use crate::ids::{Caller, LayoutId, LeaseId, Owner, Timestamp};
 use crate::key::Key;
 use crate::limits::{
     CHANGE_OVERHEAD_BYTES, CHANGE_SET_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, RESULTS_BYTES_MAX,
@@ -116,7 +116,9 @@ fn check_leases(
             },
         };
         let Some(lease) = named else { continue };
-        if lease.shard().is_some_and(|of| of != shard) {
+        // A reshard moves a lease without changing its id.
+        let has_moved = context.router.layout() != LayoutId::FIRST;
+        if lease.shard().is_some_and(|of| of != shard) && !has_moved {
             return Err(Refusal::LeaseElsewhere { lease });
         }
         let image = leases.get(lease).filter(|it| !it.is_private && !revoked.contains(&lease));

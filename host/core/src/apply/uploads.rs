@@ -4,6 +4,8 @@
 //! successfully or not. Out of scope: validating the component, which the leader does before
 //! proposing the final entry.
 
+use bytes::Bytes;
+
 use crate::apply::components::{self, Deploy};
 use crate::apply::context::Context;
 use crate::entry::{Outcome, UploadPart};
@@ -64,22 +66,13 @@ pub fn finish<S: State>(
     component: ComponentHash,
 ) -> Result<Outcome, HostError> {
     let upload = (deploy.context.caller, component);
-    let incomplete = Ok(Outcome::Refused(Refusal::UploadIncomplete));
     if components::exists(state, &component)? {
         remove(state, &upload);
         return components::point(state, deploy, name, component, None);
     }
-    let staged = state.resident().uploads.get(&upload);
-    let Some(staged) = staged.filter(|staged| staged.is_whole()).cloned() else {
-        return incomplete;
+    let Some(whole) = take(state, &upload)? else {
+        return Ok(Outcome::Refused(Refusal::UploadIncomplete));
     };
-    let whole = staged.assemble(state)?;
-    remove(state, &upload);
-    let whole = whole
-        .ok_or_else(|| HostError::new("assembling a multipart upload", "a part is missing"))?;
-    if ComponentHash::of(&whole) != component {
-        return incomplete;
-    }
     while state.header().large_components as usize >= LARGE_COMPONENTS_MAX {
         if !components::evict_oldest_large(state, deploy.context.owner, name)? {
             return Ok(Outcome::Refused(Refusal::TooManyComponents));
@@ -94,6 +87,17 @@ pub fn finish<S: State>(
         return components::store(state, functions, deploy, name, &whole);
     }
     Ok(outcome)
+}
+
+/// Ends an upload whose parts are all stored. Returns the component if it matches its hash.
+pub fn take<S: State>(state: &mut S, upload: &UploadId) -> Result<Option<Bytes>, HostError> {
+    let staged = state.resident().uploads.get(upload);
+    let Some(staged) = staged.filter(|staged| staged.is_whole()).cloned() else { return Ok(None) };
+    let whole = staged.assemble(state)?;
+    remove(state, upload);
+    let whole = whole
+        .ok_or_else(|| HostError::new("assembling a multipart upload", "a part is missing"))?;
+    Ok((ComponentHash::of(&whole) == upload.1).then_some(whole))
 }
 
 /// Aborts an owner's uploads.

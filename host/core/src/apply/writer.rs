@@ -215,7 +215,7 @@ impl<'a, S: State> Writer<'a, S> {
             Expiry::Never if held == LeaseId::NONE => return held,
             Expiry::Never => LeaseId::NONE,
             Expiry::Lease(lease) => lease,
-            Expiry::After(ttl_ms) => self.grant(ttl_ms, Holder::Key),
+            Expiry::After(ttl_ms) => self.grant(ttl_ms, Holder::Key, None),
         };
         let leases = &mut self.state.resident_mut().leases;
         leases.detach(held, key);
@@ -226,7 +226,7 @@ impl<'a, S: State> Writer<'a, S> {
     }
 
     /// Grants a lease that expires after `ttl_ms` milliseconds.
-    fn grant(&mut self, ttl_ms: u64, holder: Holder) -> LeaseId {
+    fn grant(&mut self, ttl_ms: u64, holder: Holder, anchor: Option<u64>) -> LeaseId {
         self.header.last_lease = self.header.last_lease.next();
         let (lease, is_private) = match holder {
             Holder::Key => (self.header.last_lease, true),
@@ -235,7 +235,7 @@ impl<'a, S: State> Writer<'a, S> {
         };
         self.digest.number(2).number(lease.get()).number(ttl_ms);
         let due = self.now.after(ttl_ms);
-        let image = LeaseImage { lease, ttl_ms, due, is_private, owner: self.owner };
+        let image = LeaseImage { lease, ttl_ms, due, is_private, owner: self.owner, anchor };
         self.state.resident_mut().leases.grant(image);
         lease
     }
@@ -278,9 +278,10 @@ pub fn operate<S: State>(
             OperationResult::Deleted { version: writer.write(write)? }
         }
         Operation::Write(write) => OperationResult::Written { version: writer.write(write)? },
-        Operation::Grant { ttl_ms } => {
+        Operation::Grant { ttl_ms, anchor } => {
             let shard = Some(shard).filter(|_| !is_injected(Bug::NamelessLease));
-            OperationResult::Granted { lease: writer.grant(*ttl_ms, Holder::Client(shard)) }
+            let lease = writer.grant(*ttl_ms, Holder::Client(shard), *anchor);
+            OperationResult::Granted { lease }
         }
         Operation::KeepAlive(lease) => {
             OperationResult::KeptAlive { due: writer.keep_alive(*lease) }

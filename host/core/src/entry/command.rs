@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::Tenant;
 use crate::bug::{Bug, is_injected};
 use crate::entry::outcome::Outcome;
+use crate::entry::reshard::ReshardStep;
 use crate::function::Call;
 use crate::ids::{
     Caller, ComponentHash, Fuel, LayoutId, LeaseId, Name, Owner, ProfileId, RequestId, Revision,
@@ -18,6 +19,7 @@ use crate::ids::{
 };
 use crate::key::{Key, Pattern};
 use crate::limits::{BATCH_OPERATIONS_MAX, BATCH_READERS_MAX};
+use crate::placement::LayoutChange;
 use crate::state::{
     JobSpec, JobStep, LeaseImage, NewTimer, QuotaLimit, Retention, TimerId, TimerRun,
 };
@@ -169,6 +171,10 @@ pub enum Command {
     /// Raises or clears the space alarm, under which writes that add data are refused. Proposed by
     /// the leader, according to the free disk space of the shard's voters.
     SpaceAlarm(bool),
+    /// Takes one step in changing the shard count. Proposed by nodes.
+    Reshard(LayoutChange, Box<ReshardStep>),
+    /// Discards the change log. Proposed when the only complete replica has lost part of it.
+    DiscardChanges,
 }
 
 impl Entry {
@@ -198,6 +204,7 @@ impl Command {
             Command::StartJob(_) | Command::CancelJob { .. } | Command::AdvanceJob(_) => true,
             Command::LimitFuel { .. } => true,
             Command::FireTimer(_) | Command::Reserve(_) | Command::SpaceAlarm(_) => false,
+            Command::Reshard(..) | Command::DiscardChanges => false,
         }
     }
 
@@ -211,12 +218,13 @@ impl Command {
         }
     }
 
-    /// True if the command is valid under every shard layout. Such a command either concerns no
-    /// keys, or completes a transaction whose layout was checked when it was prepared.
+    /// True if the command is valid under every shard layout, and on a sealed shard. Such a command
+    /// concerns no keys, completes a transaction that is already prepared, or changes the layout.
     pub fn ignores_layout(&self) -> bool {
         use Command::{Decide, Finish, Forget, Noop, OpenSession, Resume, Tick, Verify};
         matches!(self, OpenSession | Tick | Noop | Verify | Resume { .. })
             || matches!(self, Decide(_) | Finish(_) | Forget(_) | Command::SpaceAlarm(_))
+            || matches!(self, Command::Reshard(..) | Command::DiscardChanges)
     }
 
     /// True if the command assigns a component to an alias.
@@ -236,14 +244,17 @@ impl Command {
         }
     }
 
-    /// For a step of a cross-shard transaction, returns the time that another shard has already
-    /// reached. Applying the command advances this shard's entry time to at least that time.
+    /// For a step of a cross-shard transaction or a reshard, returns the time that another shard
+    /// has reached. Applying the command advances this shard's entry time to at least that time.
     pub fn follows(&self) -> Option<Timestamp> {
         match self {
             Command::Decide(_) if is_injected(Bug::IgnoreVotes) => None,
             Command::Finish(_) if is_injected(Bug::SlowFinish) => None,
             Command::Decide(Decide { decision: Decision::Commit { time, .. }, .. }) => Some(*time),
             Command::Finish(finish) => finish.time,
+            Command::Reshard(_, step) if let ReshardStep::Switch { time, .. } = **step => {
+                Some(time)
+            }
             _ => None,
         }
     }
@@ -268,6 +279,8 @@ impl fmt::Display for Command {
             Command::Recall => "look up an idempotency key",
             Command::Noop => "a no-op",
             Command::SpaceAlarm(_) => "raise or clear the space alarm",
+            Command::Reshard(..) => "a step of a reshard",
+            Command::DiscardChanges => "discard the change log",
             Command::Conclude(_) => "conclude a request that had no effect",
             Command::Forget(_) => "discard finished cross-shard transactions",
             Command::Point { .. } => "set an alias",

@@ -127,6 +127,13 @@ pub enum Outcome {
     },
     /// The job with this number was started or canceled.
     Job { id: u64 },
+    /// A step of a reshard was applied.
+    Resharded {
+        /// False if work of the step's kind remains.
+        is_done: bool,
+        /// A component that an imported alias needs.
+        missing: Option<ComponentHash>,
+    },
 }
 
 impl Outcome {
@@ -138,6 +145,10 @@ impl Outcome {
             CallEnd::Faulted(fault) => Outcome::Faulted { fault, fuel },
             CallEnd::Refused(refusal) => Outcome::Refused(refusal),
         }
+    }
+
+    pub(crate) fn resharded(is_done: bool) -> Outcome {
+        Outcome::Resharded { is_done, missing: None }
     }
 
     /// Encodes [`Outcome::Committed`] from borrowed results.

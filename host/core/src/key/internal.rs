@@ -25,8 +25,11 @@ pub(crate) const DUE_INDEX: u8 = 0x40;
 /// The byte after the prefix in a usage counter.
 pub(crate) const USAGE: u8 = 0x41;
 
+/// The byte after the prefix in a record of a reshard's progress.
+pub(crate) const RESHARD: u8 = 0x42;
+
 /// The byte after the prefix is less than this in every stored key.
-const END: u8 = 0x42;
+const END: u8 = 0x43;
 
 /// The number of bytes that an index entry adds to its record's key.
 const INDEX_BYTES: usize = 1 + size_of::<u64>();
@@ -48,6 +51,11 @@ pub enum Kind {
 #[inline]
 pub fn is_internal(key: &[u8]) -> bool {
     key.starts_with(INTERNAL_PREFIX)
+}
+
+/// Returns true for a derived record that has no tag hash, and so belongs to any shard that has it.
+pub(crate) fn is_shard_local(key: &[u8]) -> bool {
+    key.strip_prefix(INTERNAL_PREFIX).and_then(<[u8]>::first) >= Some(&USAGE)
 }
 
 impl Key {

@@ -49,7 +49,9 @@ impl Placement {
             // node was unreachable.
             self.fill(at, alive);
             self.spread_shard(at, alive);
-            allowed[at] = self.balancing_swaps(at, alive);
+            if at < self.active_shards() {
+                allowed[at] = self.balancing_swaps(at, alive);
+            }
         }
         loop {
             let counts = self.counts();

@@ -19,7 +19,8 @@ use crate::ids::{Name, NodeId, ShardId};
 use crate::limits::{NODES_MAX, REPLICATION_FACTORS};
 use crate::placement::balance::swapped;
 use crate::placement::map::key_of;
-use crate::placement::map::{PlacedNode, Placement, Replicas, ShardLayout};
+use crate::placement::map::{PlacedNode, Placement, Replicas};
+use crate::placement::reshard::{Reshard, ReshardPhase, ShardLayout};
 use crate::placement::router::{ShardCountError, ShardRouter};
 
 /// A change to the placement map.
@@ -56,6 +57,10 @@ pub enum PlacementChange {
     },
     /// Set the zones that should lead the shards, most preferred first.
     LeaderZones { zones: Vec<Name> },
+    /// Start changing the number of shards.
+    Reshard { shards: u16 },
+    /// Cancel the change of the number of shards, unless it has switched.
+    CancelReshard,
 }
 
 /// A placement change was rejected.
@@ -152,6 +157,20 @@ pub enum PlacementError {
          {from}"
     ))]
     CrowdedZone { shard: ShardId, from: NodeId },
+    /// Another change of the shard count has not ended.
+    #[snafu(display(
+        "a reshard to {shards} shards has not ended: follow it with `aspen cluster reshard`"
+    ))]
+    Resharding { shards: u16 },
+    /// The shard count cannot change without this node.
+    #[snafu(display("{node} is unreachable: start or remove it before resharding"))]
+    DownDuringReshard { node: NodeId },
+    /// There is no reshard to cancel.
+    #[snafu(display(
+        "no reshard can be canceled: the cluster uses {shards} shards; to change that, reshard \
+         again"
+    ))]
+    NothingToCancel { shards: u16 },
     /// The shard count is not supported.
     #[snafu(transparent)]
     Shards { source: ShardCountError },
@@ -179,7 +198,15 @@ impl Placement {
         };
         let shards = (0..usize::from(shards)).map(deal).collect();
         let last_node = ids.last().copied().unwrap_or_default();
-        Ok(Placement { factor, last_node, nodes, shards, leader_zones: vec![], layouts })
+        Ok(Placement {
+            factor,
+            last_node,
+            nodes,
+            shards,
+            leader_zones: vec![],
+            layouts,
+            reshard: None,
+        })
     }
 
     /// Applies a change. `alive` is the set of nodes that are responding. Repeating a completed or
@@ -205,7 +232,50 @@ impl Placement {
                 self.set_factor(*factor, *force, alive).map(|()| None)
             }
             PlacementChange::LeaderZones { zones } => self.set_leader_zones(zones).map(|()| None),
+            PlacementChange::Reshard { shards } => {
+                self.begin_reshard(*shards, alive).map(|()| None)
+            }
+            PlacementChange::CancelReshard => self.cancel_reshard().map(|()| None),
         }
+    }
+
+    fn begin_reshard(
+        &mut self,
+        shards: u16,
+        alive: &BTreeSet<NodeId>,
+    ) -> Result<(), PlacementError> {
+        let to = ShardRouter::new(shards)?;
+        if let Some(job) = self.reshard.as_ref().filter(|job| job.is_running()) {
+            let is_same = job.change.to.shards() == shards && job.phase != ReshardPhase::Canceling;
+            ensure!(is_same, ReshardingSnafu { shards: job.change.to.shards() });
+            return Ok(());
+        }
+        let Some(from) = self.router().filter(|from| from.shards() != shards) else {
+            return Ok(());
+        };
+        if let Some(node) = self.staying().find(|node| !alive.contains(node)) {
+            return DownDuringReshardSnafu { node }.fail();
+        }
+        self.reshard = Some(Reshard::new(self.reshard.as_ref(), from, to));
+        for at in self.shards.len()..usize::from(shards) {
+            self.shards.push(Replicas { now: vec![], target: vec![], changes: 0 });
+            self.fill(at, alive);
+            self.shards[at].now = self.shards[at].target.clone();
+        }
+        Ok(())
+    }
+
+    fn cancel_reshard(&mut self) -> Result<(), PlacementError> {
+        let shards = self.router().unwrap_or_default().shards();
+        let job = self.reshard.as_mut().context(NothingToCancelSnafu { shards })?;
+        match job.phase {
+            ReshardPhase::Copying => (job.phase, job.problem) = (ReshardPhase::Canceling, None),
+            ReshardPhase::Canceling | ReshardPhase::Canceled => {}
+            ReshardPhase::Switched | ReshardPhase::Done => {
+                NothingToCancelSnafu { shards }.fail()?
+            }
+        }
+        Ok(())
     }
 
     fn add_node(&mut self, address: &str) -> Result<NodeId, PlacementError> {

@@ -23,7 +23,8 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::bug::{Bug, is_injected};
-use crate::ids::{Name, NodeId, Revision, ShardId, Timestamp};
+use crate::ids::{Name, NodeId, ShardId};
+use crate::placement::reshard::{Reshard, ReshardPhase, ShardLayout};
 use crate::placement::router::ShardRouter;
 
 /// The key of the placement map in the system group.
@@ -37,23 +38,15 @@ pub struct Placement {
     /// The highest node id ever assigned.
     pub last_node: NodeId,
     pub nodes: BTreeMap<NodeId, PlacedNode>,
-    /// The replicas of each shard, in shard order.
+    /// The replicas of each shard, in shard order. A shard that the current layout no longer has
+    /// keeps its Raft group, because watches and retried requests still need it.
     pub shards: Vec<Replicas>,
     /// The zones that should lead the shards, most preferred first. Empty for no preference.
     pub leader_zones: Vec<Name>,
     /// Every shard layout that the cluster has had, oldest first.
     pub layouts: Vec<ShardLayout>,
-}
-
-/// A shard layout and the point at which it took effect on all shards. A revision or a timestamp
-/// therefore identifies its layout, and tokens and backups do not need to name one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShardLayout {
-    pub router: ShardRouter,
-    /// The first revision under this layout; 0 for the first layout.
-    pub revision: Revision,
-    /// The first entry time under this layout; 0 for the first layout.
-    pub time: Timestamp,
+    /// The latest change of the shard count, which may have ended.
+    pub reshard: Option<Reshard>,
 }
 
 /// A node in the placement map.
@@ -104,6 +97,18 @@ impl Placement {
         self.layouts.last().map(|layout| layout.router)
     }
 
+    /// Returns the shards that have a Raft group.
+    pub fn groups(&self) -> impl Iterator<Item = ShardId> + use<> {
+        (0..self.shards.len() as u16).map(ShardId::new)
+    }
+
+    /// Returns the number of shards that have keys or are receiving them.
+    pub fn active_shards(&self) -> usize {
+        let copying = self.reshard.iter().filter(|job| job.phase == ReshardPhase::Copying);
+        let counts = copying.map(|job| job.change.to).chain(self.router()).map(|it| it.shards());
+        counts.max().map_or(0, usize::from)
+    }
+
     pub fn replicas(&self, shard: ShardId) -> Option<&Replicas> {
         self.shards.get(usize::from(shard.get()))
     }
@@ -137,10 +142,10 @@ impl Placement {
         self.nodes.contains_key(&node) && !self.shards.iter().any(waits)
     }
 
-    /// Returns each node's target replica count.
+    /// Returns each node's target replica count, without the shards that have been emptied.
     pub fn counts(&self) -> BTreeMap<NodeId, usize> {
         let mut counts: BTreeMap<NodeId, usize> = self.nodes.keys().map(|id| (*id, 0)).collect();
-        for node in self.shards.iter().flat_map(|shard| &shard.target) {
+        for node in self.shards.iter().take(self.active_shards()).flat_map(|shard| &shard.target) {
             *counts.entry(*node).or_default() += 1;
         }
         counts

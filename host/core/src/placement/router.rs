@@ -100,6 +100,11 @@ impl ShardRouter {
         self.shards
     }
 
+    /// True if the layout has this shard.
+    pub const fn has(&self, shard: ShardId) -> bool {
+        shard.get() < self.shards
+    }
+
     /// Returns the shard of a key.
     pub fn shard(&self, key: &[u8]) -> ShardId {
         self.only().unwrap_or_else(|| ShardId::new(jump(tag_hash(key), self.shards)))

@@ -90,6 +90,18 @@ pub fn copy_on(key: &Key, shard: ShardId) -> Key {
     Key::new(bytes).expect("the length is unchanged")
 }
 
+/// Returns the counterpart on `shard` of a shared key of shard 0, or `None` for any other key.
+pub(super) fn shared_key_on(key: &[u8], shard: ShardId) -> Option<Key> {
+    let first = ShardId::new(0);
+    if let Some(tag) = copy_tag_position(key) {
+        let is_first = key[tag] == *copy_tag(first).as_bytes();
+        return is_first.then_some(copy_on(&Key::new(key).ok()?, shard));
+    }
+    let table = str::from_utf8(&split_table_key(key)?.0[TABLE_PREFIX.len()..]).ok()?;
+    let is_first = descriptor_key(table, first).ok()?.as_bytes() == key;
+    descriptor_key(table, shard).ok().filter(|_| is_first)
+}
+
 fn copy_tag_position(key: &[u8]) -> Option<Range<usize>> {
     let (table, rest) = split_table_key(key)?;
     let is_closed = rest.strip_prefix(COPY)?.get(COPY_TAG_BYTES..)?.starts_with(b"}/");

@@ -41,6 +41,8 @@ pub struct ChangeLog {
     parts: VecDeque<Part>,
     /// The total size of all parts in bytes.
     bytes: u64,
+    /// See [`ChangeLogStatus::hold`].
+    hold: Option<Revision>,
     #[serde(skip)]
     is_changed: bool,
 }
@@ -67,6 +69,9 @@ pub struct ChangeLogStatus {
     pub horizon_time: Timestamp,
     /// The number of bytes counted against the retention limit.
     pub bytes: u64,
+    /// The revision after which a reshard has yet to copy the changes. They are kept regardless of
+    /// the retention.
+    pub hold: Option<Revision>,
 }
 
 impl Default for Retention {
@@ -88,7 +93,28 @@ impl Retention {
 impl ChangeLog {
     /// Returns true if change sets are kept.
     pub fn is_on(&self) -> bool {
-        self.retention.is_on()
+        self.retention.is_on() || self.hold.is_some()
+    }
+
+    /// Keeps all change sets after `revision`, the shard's revision at entry time `now`.
+    pub(crate) fn hold(&mut self, revision: Revision, now: Timestamp) {
+        if !self.is_on() {
+            self.begin_after(revision, now);
+        }
+        self.hold = Some(revision);
+        self.is_changed = true;
+    }
+
+    /// Stops holding the change sets up to `revision`.
+    pub(crate) fn advance_hold(&mut self, revision: Revision) {
+        self.hold = self.hold.map(|held| held.max(revision));
+        self.is_changed = true;
+    }
+
+    /// Ends a hold, at `revision` and entry time `now`.
+    pub(crate) fn release(&mut self, revision: Revision, now: Timestamp) {
+        self.hold = None;
+        self.retain(self.retention, revision, now);
     }
 
     /// Returns the revision through which change sets have been discarded. Not meaningful while the
@@ -104,6 +130,7 @@ impl ChangeLog {
             horizon: self.horizon,
             horizon_time: self.horizon_time,
             bytes: self.bytes,
+            hold: self.hold,
         }
     }
 
@@ -111,7 +138,12 @@ impl ChangeLog {
     /// limit is exceeded.
     pub fn record(&mut self, set: &ChangeSet, now: Timestamp) {
         let bytes = set.bytes() as u64;
-        let Retention { ms, bytes: bytes_max } = self.retention;
+        let Retention { mut ms, bytes: mut bytes_max } = self.retention;
+        // A hold outlasts the retention, whose parts would be too many.
+        if self.hold.is_some() {
+            ms = ms.max(CHANGE_LOG_MS_DEFAULT);
+            bytes_max = bytes_max.max(CHANGE_LOG_BYTES_DEFAULT);
+        }
         let has_capacity = |part: &&mut Part| {
             part.bytes + bytes <= bytes_max / CHANGE_LOG_PARTS
                 && now.since(part.started) <= ms / CHANGE_LOG_PARTS
@@ -156,7 +188,7 @@ impl ChangeLog {
     pub fn retain(&mut self, retention: Retention, revision: Revision, now: Timestamp) {
         let was_on = self.is_on();
         self.retention = retention;
-        if !(was_on && retention.is_on()) {
+        if !(was_on && self.is_on()) {
             self.begin_after(revision, now);
         }
         self.is_changed = true;
@@ -168,6 +200,7 @@ impl ChangeLog {
     pub fn compact(&mut self, now: Timestamp) {
         let Retention { ms, bytes } = self.retention;
         while let Some(oldest) = self.parts.front().copied()
+            && self.hold.is_none_or(|held| oldest.last <= held)
             && (now.since(oldest.ended) > ms || (self.bytes > bytes && self.parts.len() > 1))
         {
             self.parts.pop_front();
@@ -180,7 +213,9 @@ impl ChangeLog {
     /// Returns the entry time at which the oldest change sets expire.
     pub fn next_due(&self) -> Option<Timestamp> {
         let kept = self.retention.ms.checked_add(1)?;
-        self.parts.front()?.ended.get().checked_add(kept).map(Timestamp::new)
+        let oldest =
+            self.parts.front().filter(|it| self.hold.is_none_or(|held| it.last <= held))?;
+        oldest.ended.get().checked_add(kept).map(Timestamp::new)
     }
 
     /// Returns a copy to persist, if anything changed since the last call.

@@ -95,7 +95,7 @@ pub fn hash_state(
 ) -> Result<Option<StateHash>, HostError> {
     let mut parts = Parts { sha: Sha256::new(), bytes: 0 };
     let mut keys = 0;
-    view.scan(&KeyRange::stored(), false, &mut |key, record| {
+    view.scan_stored(&KeyRange::stored(), false, &mut |key, record| {
         parts.record(key, &record);
         keys += u64::from(!is_internal(key));
         continues(keys)

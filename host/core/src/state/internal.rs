@@ -106,7 +106,7 @@ impl Internal {
     /// Sets the result of [`Internal::is_restoring`].
     pub(crate) fn set_restoring<S: State>(state: &mut S, is_on: bool) -> Result<(), HostError> {
         if Internal::is_restoring(state)? != is_on {
-            put(state, &restoring_key(), is_on.then(Bytes::new), state.header().revision);
+            put_derived(state, &restoring_key(), is_on.then(Bytes::new), state.header().revision);
         }
         Ok(())
     }
@@ -122,14 +122,19 @@ impl Internal {
         let mut write = |value: &Value, is_added: bool| {
             let Internal { owner, due, is_failing, .. } = Internal::of(value)?;
             for due in due.into_iter().chain(is_failing.then_some(FAILED)) {
-                put(state, &index_key(kind, owner, key, due)?, is_added.then(Bytes::new), revision);
+                put_derived(
+                    state,
+                    &index_key(kind, owner, key, due)?,
+                    is_added.then(Bytes::new),
+                    revision,
+                );
             }
             let change = if is_added { Amount::plus } else { Amount::minus };
             for owner in [Some(owner), None] {
                 let used = Internal::usage(state, kind, owner)?;
                 let used = change(used, Amount::of(key.as_bytes(), Some(value)));
                 let used = (used.keys > 0).then(|| encode(&used));
-                put(state, &usage_key(kind, owner), used, revision);
+                put_derived(state, &usage_key(kind, owner), used, revision);
             }
             Ok(())
         };
@@ -139,7 +144,12 @@ impl Internal {
 }
 
 /// Stores or removes a derived record.
-fn put<S: State>(state: &mut S, key: &Key, value: Option<Bytes>, revision: Revision) {
+pub(crate) fn put_derived<S: State>(
+    state: &mut S,
+    key: &Key,
+    value: Option<Bytes>,
+    revision: Revision,
+) {
     let Some(value) = value else { return state.remove(key) };
     let value = Value::new(value).expect("derived values are short");
     state.set(key, Record::written(None, value, revision, LeaseId::NONE));

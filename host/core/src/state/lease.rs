@@ -22,6 +22,9 @@
 //!
 //! No lease gets more time than it had at the previous entry.
 //!
+//! During a reshard, the leases of hidden records are hidden too: their expiry times are shifted
+//! into the far future, and only the methods that say so return them.
+//!
 //! Leases are held in memory; [`Leases::take_changes`] returns the changes to persist with the
 //! batch. Each record stores its key's lease. Modeled on etcd's lease API.
 
@@ -30,9 +33,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::access::Ledger;
-use crate::ids::{LeaseId, Owner, Timestamp};
+use crate::ids::{LeaseId, Owner, ShardId, Timestamp};
 use crate::key::Key;
 use crate::limits::{LEASE_KEYS_MAX, LEASE_RESUME_MS, LEASES_MAX};
+
+/// The amount added to the expiry time of a hidden lease. It is below the times of a restore.
+const HIDDEN: u64 = 1 << 61;
+
+/// The expiry time of a hidden lease that must not become visible.
+const UNKNOWN: Timestamp = Timestamp::new(2 * HIDDEN - 1);
+
+/// The lowest id of a lease that clients refer to.
+const FIRST_SHARED: LeaseId = LeaseId::NONE.on(ShardId::new(0));
 
 /// The leases of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,6 +77,14 @@ pub struct LeaseImage {
     pub is_private: bool,
     /// Only this owner and administrators may renew or revoke the lease, or attach keys to it.
     pub owner: Owner,
+    /// The tag hash that a reshard follows while the lease has no keys.
+    pub anchor: Option<u64>,
+}
+
+impl LeaseImage {
+    fn is_hidden(&self) -> bool {
+        (HIDDEN..=UNKNOWN.get()).contains(&self.due.get())
+    }
 }
 
 /// Granted or renewed leases to persist. `None` marks a removed lease.
@@ -89,7 +109,7 @@ impl Leases {
     /// Sets all leases of `owner` to expire at `now`. They are then removed in batches of bounded
     /// size.
     pub fn release(&mut self, owner: Owner, now: Timestamp) {
-        let owned = self.all().filter(|image| image.owner == owner && image.due > now);
+        let owned = self.visible().filter(|image| image.owner == owner && image.due > now);
         for lease in owned.map(|image| image.lease).collect::<Vec<_>>() {
             self.set_due(lease, now);
         }
@@ -101,17 +121,84 @@ impl Leases {
     }
 
     pub fn get(&self, lease: LeaseId) -> Option<&LeaseImage> {
-        self.by_id.get(&lease).map(|lease| &lease.image)
+        self.by_id.get(&lease).map(|lease| &lease.image).filter(|image| !image.is_hidden())
     }
 
-    /// All leases, ordered by id.
+    /// True if the lease exists, even if it is hidden.
+    pub fn is_stored(&self, lease: LeaseId) -> bool {
+        self.by_id.contains_key(&lease)
+    }
+
+    /// Returns the leases, ordered by id.
+    pub fn visible(&self) -> impl Iterator<Item = &LeaseImage> {
+        self.after(LeaseId::NONE)
+    }
+
+    /// Returns the leases that clients refer to by id.
+    pub fn shared(&self) -> impl Iterator<Item = &LeaseImage> {
+        self.after(FIRST_SHARED)
+    }
+
+    /// Returns all leases, including hidden ones, ordered by id.
     pub fn all(&self) -> impl Iterator<Item = &LeaseImage> {
         self.by_id.values().map(|lease| &lease.image)
     }
 
     /// Returns the leases with ids greater than `after`, in order.
     pub fn after(&self, after: LeaseId) -> impl Iterator<Item = &LeaseImage> {
-        self.by_id.range(after.next()..).map(|(_, lease)| &lease.image)
+        let later = self.by_id.range(after.next()..).map(|(_, lease)| &lease.image);
+        later.filter(|image| !image.is_hidden())
+    }
+
+    /// Adds or replaces a hidden lease, which becomes visible at the switch.
+    pub(crate) fn import(&mut self, image: LeaseImage) {
+        self.reserve(image.lease, image.is_private, image.owner);
+        self.set_due(image.lease, image.due.after(HIDDEN));
+        let held = self.by_id.get_mut(&image.lease).expect("it has just been reserved");
+        let stored = LeaseImage { due: held.image.due, ..image };
+        self.held.remove(std::mem::replace(&mut held.image, stored).owner, 1);
+        self.held.add(image.owner, 1);
+        self.changed.insert(image.lease, Some(stored));
+    }
+
+    /// Adds a hidden lease for imported keys, unless it exists. It stays hidden unless it is
+    /// [imported](Self::import).
+    pub(crate) fn reserve(&mut self, lease: LeaseId, is_private: bool, owner: Owner) {
+        if !self.is_stored(lease) {
+            self.grant(LeaseImage {
+                lease,
+                ttl_ms: 0,
+                due: UNKNOWN,
+                is_private,
+                owner,
+                anchor: None,
+            });
+        }
+    }
+
+    /// Forgets the shared leases that an earlier attempt imported. They may have been revoked.
+    pub(crate) fn expire_imports(&mut self) {
+        let shared = self.by_id.range(FIRST_SHARED..).filter(|(_, it)| it.image.is_hidden());
+        for lease in Vec::from_iter(shared.map(|(lease, _)| *lease)) {
+            self.set_due(lease, UNKNOWN);
+        }
+    }
+
+    /// Makes the imported leases visible, and hides those that have moved to another shard.
+    pub(crate) fn switch(&mut self, moved: &[LeaseId]) {
+        let imported = (Timestamp::new(HIDDEN), LeaseId::NONE)..(UNKNOWN, LeaseId::NONE);
+        for (due, lease) in Vec::from_iter(self.by_due.range(imported).copied()) {
+            self.set_due(lease, due.before(HIDDEN));
+        }
+        moved.iter().for_each(|lease| self.set_due(*lease, UNKNOWN));
+    }
+
+    /// Removes the hidden leases, whose keys must have been deleted.
+    pub(crate) fn remove_hidden(&mut self) {
+        let hidden = self.by_due.range((Timestamp::new(HIDDEN), LeaseId::NONE)..);
+        for lease in Vec::from_iter(hidden.map(|(_, lease)| *lease)) {
+            self.end(lease);
+        }
     }
 
     /// Returns the keys attached to a lease, in order.

@@ -49,7 +49,9 @@ impl Model {
         for (key, record) in &self.records {
             assert!(record.version.get() >= 1, "{key}: version of a present key");
             assert!(record.create_revision <= record.mod_revision, "{key}: created after change");
-            assert!(record.mod_revision <= self.header.revision, "{key}: changed in the future");
+            let is_past =
+                record.mod_revision <= self.header.revision || self.header.ownership().is_some();
+            assert!(is_past, "{key}: changed in the future");
         }
         let attached = self.records.iter().map(|(key, record)| (record.lease, key.clone()));
         self.resident.leases.check(attached.filter(|(lease, _)| *lease != LeaseId::NONE));
@@ -77,6 +79,18 @@ impl View for Model {
     }
 
     fn scan(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], Record) -> bool,
+    ) -> Result<(), HostError> {
+        let owned = self.header.ownership();
+        self.scan_stored(range, reverse, &mut |key, record| {
+            owned.is_some_and(|it| !it.has(key)) || visit(key, record)
+        })
+    }
+
+    fn scan_stored(
         &self,
         range: &KeyRange,
         reverse: bool,

@@ -9,6 +9,9 @@
 //! for any other prefix is split evenly among all shards, because shards do not know each other's
 //! usage. Quotas are held in memory; [`Quotas::take_changes`] returns the changes to persist.
 //!
+//! During a reshard, a quota also counts the keys that the shard will own ([`NextUsage`]), so that it
+//! is enforced without interruption.
+//!
 //! A quota on a whole tag, `{TAG}*` or `{TAG}/*`, also covers the rows with that tag in all tables.
 //! Out of scope: rejecting writes (`apply/quotas.rs`).
 
@@ -22,7 +25,8 @@ use crate::ids::ShardId;
 use crate::key::{Key, KeyRange, Pattern, Value};
 use crate::limits::{QUOTA_COUNT_BYTES_MAX, QUOTA_COUNT_KEYS_MAX, QUOTAS_MAX};
 use crate::placement::{ShardRouter, TABLE_PREFIX, row_tag, rows_with_tag};
-use crate::view::{HostError, View};
+use crate::state::reshard::Ownership;
+use crate::view::{Components, HostError, Record, View};
 
 /// An amount of stored data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +54,46 @@ pub struct Quota {
     pub used: Amount,
     /// The first key that has not been counted yet, or `None` once all keys have been counted.
     pub cursor: Option<Bytes>,
+    /// The usage after the reshard that is in progress, if the quota will apply to this shard.
+    pub next: Option<NextUsage>,
+}
+
+/// A quota's usage under the next layout.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NextUsage {
+    keys: Ownership,
+    used: Amount,
+    cursor: Option<Bytes>,
+    /// The attempt in which the quota's sealed source last sent it.
+    sealed_by: Option<u32>,
+}
+
+/// A view whose scans include hidden records.
+struct Stored<'a>(&'a dyn View);
+
+impl View for Stored<'_> {
+    fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
+        self.0.get(key)
+    }
+
+    fn scan(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], Record) -> bool,
+    ) -> Result<(), HostError> {
+        self.0.scan_stored(range, reverse, visit)
+    }
+
+    fn components(&self) -> &dyn Components {
+        self.0.components()
+    }
+}
+
+impl NextUsage {
+    fn new(keys: Ownership) -> Self {
+        Self { keys, used: Amount::default(), cursor: Some(Bytes::new()), sealed_by: None }
+    }
 }
 
 /// The quotas of a shard.
@@ -89,6 +133,13 @@ impl Amount {
 }
 
 impl Quota {
+    /// Creates a quota that has counted no keys. `next` is set during a reshard.
+    pub fn new(prefix: &Pattern, limit: QuotaLimit, next: Option<Ownership>) -> Self {
+        let next = next.filter(|it| it.overlaps(&prefix.prefix_range())).map(NextUsage::new);
+        let cursor = Some(Bytes::new());
+        Self { prefix: prefix.to_prefix(), limit, used: Amount::default(), cursor, next }
+    }
+
     /// Returns a shard's share of the limit. The shares add up to the limit.
     pub fn share(&self, router: ShardRouter, shard: ShardId) -> QuotaLimit {
         if router.range_shard(&self.prefix.prefix_range()).is_some() {
@@ -103,19 +154,42 @@ impl Quota {
     /// Counts the next batch of keys and returns the updated quota.
     pub(crate) fn count_next(&self, view: &dyn View) -> Result<Quota, HostError> {
         let Some(start) = self.cursor.clone() else { return Ok(self.clone()) };
+        let (found, cursor) = self.count_page(view, start, &|_| true)?;
+        Ok(Quota { used: self.used.plus(found), cursor, ..self.clone() })
+    }
+
+    /// Like [`Self::count_next`], for the usage under the next layout.
+    pub(crate) fn count_next_layout(&self, view: &dyn View) -> Result<Quota, HostError> {
+        let mut quota = self.clone();
+        if let Some(next) = &mut quota.next
+            && let Some(start) = next.cursor.clone()
+        {
+            let (found, cursor) = self.count_page(&Stored(view), start, &|it| next.keys.has(it))?;
+            (next.used, next.cursor) = (next.used.plus(found), cursor);
+        }
+        Ok(quota)
+    }
+
+    /// Returns the usage of one batch of keys from `start`, and where the next batch starts.
+    fn count_page(
+        &self,
+        view: &dyn View,
+        start: Bytes,
+        is_counted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(Amount, Option<Bytes>), HostError> {
         let mut found = Amount::default();
         let mut cursor = None;
         let mut visited = 0;
         self.scan(view, start, &mut |key, value| {
             visited += 1;
             if visited <= QUOTA_COUNT_KEYS_MAX && found.bytes < QUOTA_COUNT_BYTES_MAX {
-                found = found.plus(Amount::of(key, value));
+                found = found.plus(Amount::of(key, value.filter(|_| is_counted(key))));
             } else {
                 cursor = Some(Bytes::copy_from_slice(key));
             }
             cursor.is_none()
         })?;
-        Ok(Quota { used: self.used.plus(found), cursor, ..self.clone() })
+        Ok((found, cursor))
     }
 
     /// Visits the keys from `start` that the quota covers, in order, until `visit` returns false.
@@ -231,15 +305,78 @@ impl Quotas {
 
     /// Updates quota usage for a write, given the key's old and new values.
     pub(crate) fn record(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
-        let key = key.as_bytes();
+        self.add(key.as_bytes(), before, after, true);
+    }
+
+    /// Like [`Self::record`], for a key that the shard does not own yet.
+    pub(crate) fn record_hidden(
+        &mut self,
+        key: &Key,
+        before: Option<&Value>,
+        after: Option<&Value>,
+    ) {
+        self.add(key.as_bytes(), before, after, false);
+    }
+
+    fn add(&mut self, key: &[u8], before: Option<&Value>, after: Option<&Value>, is_owned: bool) {
         let before = Amount::of(key, before);
         let after = Amount::of(key, after);
         if before == after {
             return;
         }
-        let counting = self.over(key).into_iter().filter(|quota| quota.has_counted(key));
-        for quota in counting.cloned().collect::<Vec<_>>() {
-            self.set(Quota { used: quota.used.plus(after).minus(before), ..quota });
+        for mut quota in self.over(key).into_iter().cloned().collect::<Vec<_>>() {
+            if is_owned && quota.has_counted(key) {
+                quota.used = quota.used.plus(after).minus(before);
+            }
+            if let Some(next) = &mut quota.next
+                && next.cursor.as_ref().is_none_or(|cursor| key < &cursor[..])
+                && next.keys.has(key)
+            {
+                next.used = next.used.plus(after).minus(before);
+            }
+            self.set(quota);
+        }
+    }
+
+    /// Starts counting the keys that the shard will own after a reshard.
+    pub(crate) fn begin_next_layout(&mut self, keys: Ownership) {
+        for quota in Vec::from_iter(self.iter().cloned()) {
+            let next = Quota::new(&quota.prefix, quota.limit, Some(keys)).next;
+            self.set(Quota { next, ..quota });
+        }
+    }
+
+    /// Adds or updates a quota that will apply to this shard after a reshard.
+    pub(crate) fn import(
+        &mut self,
+        prefix: &Pattern,
+        limit: QuotaLimit,
+        keys: Ownership,
+        sealed_by: Option<u32>,
+    ) {
+        let new = || Quota { cursor: None, ..Quota::new(prefix, limit, Some(keys)) };
+        let mut quota = Quota { limit, ..self.get(prefix.begin()).cloned().unwrap_or_else(new) };
+        quota.next.iter_mut().for_each(|next| next.sealed_by = sealed_by);
+        self.set(quota);
+    }
+
+    /// Returns the first quota whose usage under the next layout is still being computed.
+    pub fn first_uncounted_next(&self) -> Option<&Quota> {
+        self.iter().find(|quota| quota.next.as_ref().is_some_and(|next| next.cursor.is_some()))
+    }
+
+    /// Adopts the next layout if attempt `switched` has succeeded, and otherwise keeps the layout
+    /// `before`. Removes the quotas that do not apply to the shard.
+    pub(crate) fn end_reshard(&mut self, before: Ownership, switched: Option<u32>) {
+        for mut quota in Vec::from_iter(self.iter().cloned()) {
+            let was_here = before.overlaps(&quota.prefix.prefix_range());
+            match (switched, quota.next.take()) {
+                (None, _) if was_here => self.set(quota),
+                (Some(_), Some(next)) if was_here || next.sealed_by == switched => {
+                    self.set(Quota { used: next.used, cursor: next.cursor, ..quota });
+                }
+                _ => self.remove(quota.prefix.begin()),
+            }
         }
     }
 

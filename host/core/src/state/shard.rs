@@ -8,12 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::bug::{Bug, is_injected};
 use crate::change::{Change, ChangeSet};
 use crate::digest::Digest;
 use crate::ids::{ComponentHash, LeaseId, Name, ProfileId, Revision, SessionId, Timestamp};
 use crate::key::Key;
 use crate::placement::ShardRouter;
 use crate::state::catalog_log::{CatalogChange, CatalogItem};
+use crate::state::reshard::{Ownership, ReshardStage, Resharding};
 use crate::state::resident::Resident;
 use crate::view::{Alias, Components, HostError, Record, View};
 
@@ -31,7 +33,7 @@ pub struct Header {
     pub last_session: SessionId,
     /// The most recently granted lease.
     pub last_lease: LeaseId,
-    /// The number of keys.
+    /// The number of keys, including those that a reshard has hidden.
     pub keys: u64,
     /// The number of components, including large ones.
     pub components: u64,
@@ -49,6 +51,28 @@ pub struct Header {
     pub router: ShardRouter,
     /// True while writes that add data are refused; see [`crate::entry::Command::SpaceAlarm`].
     pub space_alarm: bool,
+    /// The revision and the time at which the layout took effect.
+    pub switched: (Revision, Timestamp),
+    pub reshard: Resharding,
+}
+
+impl Header {
+    /// Returns the keys that scans may visit, or `None` if no record is hidden.
+    pub fn ownership(&self) -> Option<Ownership> {
+        let Resharding { shard, stage, .. } = self.reshard;
+        let hides = stage != ReshardStage::Idle && !is_injected(Bug::ShowHidden);
+        hides.then_some(Ownership { router: self.router, shard })
+    }
+
+    /// Returns the attempt at resharding that has sealed the shard, if any.
+    pub fn sealed_by(&self) -> Option<u32> {
+        (self.reshard.stage == ReshardStage::Sealed).then_some(self.reshard.attempt)
+    }
+
+    /// True while the shard serves no requests.
+    pub fn is_sealed(&self) -> bool {
+        self.sealed_by().is_some()
+    }
 }
 
 /// A shard's state, as modified by `apply`. A batch's changes become visible and durable atomically

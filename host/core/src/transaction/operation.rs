@@ -21,6 +21,9 @@ pub enum Operation {
     Grant {
         /// The TTL in milliseconds, from 1 to [`crate::limits::LEASE_TTL_MS_MAX`].
         ttl_ms: u64,
+        /// The [tag hash](crate::placement::tag_hash) of the keys that the lease is meant for. It
+        /// selects the shard, also after a reshard.
+        anchor: Option<u64>,
     },
     /// Renews a lease for its full TTL.
     KeepAlive(LeaseId),
@@ -122,11 +125,20 @@ impl Operation {
         }
     }
 
-    /// Returns the shard on which the operation must run, or `None` for any shard.
+    /// Returns the shard on which the operation must run. Returns `None` for any shard, and for an
+    /// existing lease, which a reshard may have moved.
     pub fn shard(&self, router: &ShardRouter) -> Option<ShardId> {
         match self {
-            Operation::KeepAlive(lease) | Operation::Revoke(lease) => lease.shard(),
+            Operation::Grant { anchor, .. } => anchor.map(|hash| router.shard_of_hash(hash)),
             _ => self.key().map(|key| router.shard(key.as_bytes())),
+        }
+    }
+
+    /// Returns the lease that the operation renews or revokes.
+    pub fn lease(&self) -> Option<LeaseId> {
+        match self {
+            Operation::KeepAlive(lease) | Operation::Revoke(lease) => Some(*lease),
+            _ => None,
         }
     }
 
@@ -139,7 +151,7 @@ impl Operation {
 
     pub(super) fn ttl_ms(&self) -> Option<u64> {
         match self {
-            Operation::Grant { ttl_ms } => Some(*ttl_ms),
+            Operation::Grant { ttl_ms, .. } => Some(*ttl_ms),
             Operation::Write(write) => match write.expiry() {
                 Expiry::After(ttl_ms) => Some(ttl_ms),
                 _ => None,

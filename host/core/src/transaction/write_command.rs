@@ -149,7 +149,9 @@ impl From<WriteCommand> for Transact {
             WriteCommand::OptimisticTransaction { read_set, write_set } => {
                 Transact { reads: read_set, ..Transact::writes(write_set) }
             }
-            WriteCommand::LeaseGrant { ttl_ms } => given(vec![], vec![Operation::Grant { ttl_ms }]),
+            WriteCommand::LeaseGrant { ttl_ms } => {
+                given(vec![], vec![Operation::Grant { ttl_ms, anchor: None }])
+            }
             WriteCommand::LeaseKeepAlive { lease } => {
                 given(vec![], vec![Operation::KeepAlive(lease)])
             }

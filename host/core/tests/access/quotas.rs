@@ -32,7 +32,13 @@ fn fits(shard: &mut Shard, writes: &[WriteOp]) -> bool {
 
 fn quota(prefix: &str, keys: u64) -> Quota {
     let limit = QuotaLimit { keys: Some(keys), bytes: None };
-    Quota { prefix: prefix.parse().unwrap(), limit, used: Amount::default(), cursor: None }
+    Quota {
+        prefix: prefix.parse().unwrap(),
+        limit,
+        used: Amount::default(),
+        cursor: None,
+        next: None,
+    }
 }
 
 #[test]

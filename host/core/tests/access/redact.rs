@@ -122,6 +122,7 @@ fn response_contains_only_what_the_client_may_see() {
         let (revision, time) = (Revision::new(1), Timestamp::new(1));
         let set = ChangeSet { shard: SHARD, revision, time, cause, changes: vec![] };
         Response::Changes(ChangesPage {
+            next_layout: None,
             sets: vec![set],
             after: revision,
             through: revision,

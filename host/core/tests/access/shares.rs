@@ -34,7 +34,7 @@ fn operate(shard: &mut Shard, then: Vec<Operation>) -> Outcome {
 }
 
 fn grant(shard: &mut Shard) -> LeaseId {
-    match operate(shard, vec![Operation::Grant { ttl_ms: 9_000 }]) {
+    match operate(shard, vec![Operation::Grant { ttl_ms: 9_000, anchor: None }]) {
         Outcome::Committed { results, .. }
             if let [OperationResult::Granted { lease }] = results[..] =>
         {
@@ -89,8 +89,14 @@ fn tenant_is_limited_to_a_quarter_of_the_leases_even_across_shards() {
     let (due, owner) = (Timestamp::new(1 << 40), owner("eve"));
     for number in 0..share_of(LEASES_MAX) as u64 - 1 {
         let lease = LeaseId::new(1_000 + number);
-        let image =
-            aspen_core::state::LeaseImage { lease, ttl_ms: 1, due, is_private: false, owner };
+        let image = aspen_core::state::LeaseImage {
+            lease,
+            ttl_ms: 1,
+            due,
+            is_private: false,
+            owner,
+            anchor: None,
+        };
         shard.model.resident_mut().leases.grant(image);
     }
     let txn = |nonce| TxnId { started: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };

@@ -40,7 +40,7 @@ pub async fn serve(
         }
         Request::Changes(it) if is_audit_range(&it.range) => {
             let request = ChangesRequest { range: stored(&it.range), ..it };
-            let mut page = reads::changes(node, lag, request).await?;
+            let mut page = reads::changes(node, lag, Default::default(), request).await?;
             show_changes(&mut page);
             Ok(Response::Changes(page))
         }

@@ -106,7 +106,12 @@ impl<'a> Sender<'a> {
 /// Returns the quotas of a shard.
 pub async fn quotas(node: &LocalNode, shard: ShardId) -> Result<Vec<Quota>, ErrorReply> {
     let replica = synced_leader(node, shard).await?;
-    let all =
-        replica.reader.inspect(|_, resident, _| Ok(resident.quotas.iter().cloned().collect()));
+    let all = replica.reader.inspect(|_, resident, header| {
+        // A reshard's target already has the quotas of the keys that it will own.
+        let applies = |it: &&Quota| {
+            header.ownership().is_none_or(|own| own.overlaps(&it.prefix.prefix_range()))
+        };
+        Ok(resident.quotas.iter().filter(applies).cloned().collect())
+    });
     all.await.map_err(failed)
 }

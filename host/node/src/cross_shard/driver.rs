@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event};
 use aspen_core::entry::Command;
-use aspen_core::ids::{Caller, ShardId, Timestamp};
+use aspen_core::ids::{Caller, LayoutId, ShardId, Timestamp};
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::oneshot;
@@ -16,13 +16,14 @@ use tokio::sync::oneshot;
 use crate::cross_shard::attempts::AttemptGuard;
 use crate::limits::{FINISH_WAIT, PREPARE_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest};
-use crate::replication::{LocalNode, send_to_leader};
+use crate::replication::{LocalNode, send_routed};
 
 /// Returns the reply to each member once the attempt is decided, or none if the node stops. The
 /// remaining steps run in the background.
 pub async fn drive(
     node: Arc<LocalNode>,
     guard: AttemptGuard,
+    layout: LayoutId,
     mut coordinator: Coordinator,
 ) -> Vec<CoordinatorReply> {
     let (sender, replied) = oneshot::channel();
@@ -36,7 +37,7 @@ pub async fn drive(
                     // The receiver may have been dropped.
                     Action::Reply(replies) => drop(sender.take().map(|it| it.send(replies))),
                     Action::Forget => guard.mark_done(),
-                    other => in_flight.push(act(&node, other)),
+                    other => in_flight.push(act(&node, layout, other)),
                 }
             }
             let Some(event) = in_flight.next().await else { return };
@@ -47,10 +48,11 @@ pub async fn drive(
 }
 
 /// Executes one action and returns the resulting event, or `None` if it was abandoned.
-async fn act(node: &LocalNode, action: Action) -> Option<Event> {
+async fn act(node: &LocalNode, layout: LayoutId, action: Action) -> Option<Event> {
     match action {
         Action::Prepare(shard, prepare) => {
-            let vote = propose_on(node, shard, Command::Prepare(prepare), PREPARE_WAIT).await;
+            let vote =
+                propose_on(node, (shard, layout), Command::Prepare(prepare), PREPARE_WAIT).await;
             Some(vote.map_or(Event::Unresponsive(shard), |it| Event::Voted(shard, it.0, it.1)))
         }
         Action::Decide(decide) => {
@@ -59,7 +61,8 @@ async fn act(node: &LocalNode, action: Action) -> Option<Event> {
             Some(Event::Decided(replica.propose(entry).await.ok()))
         }
         Action::Finish(shard, finish) => {
-            let done = propose_on(node, shard, Command::Finish(finish), FINISH_WAIT).await;
+            let done =
+                propose_on(node, (shard, layout), Command::Finish(finish), FINISH_WAIT).await;
             done.map(|_| Event::Finished(shard))
         }
         Action::Forget | Action::Reply(_) => None,
@@ -70,11 +73,11 @@ async fn act(node: &LocalNode, action: Action) -> Option<Event> {
 /// out. Returns its outcome and the shard's entry time at that point.
 pub async fn propose_on(
     node: &LocalNode,
-    shard: ShardId,
+    route: (ShardId, LayoutId),
     command: Command,
     limit: Duration,
 ) -> Option<(Bytes, Timestamp)> {
-    match send_to_leader(node, shard, LeaderRequest::Propose(command), limit).await? {
+    match send_routed(node, route, LeaderRequest::Propose(command), limit).await? {
         LeaderReply::Outcome(outcome, time) => Some((outcome, time)),
         _ => None,
     }

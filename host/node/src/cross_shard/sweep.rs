@@ -128,7 +128,8 @@ impl Leftover {
             Leftover::Commit(UnfinishedCommit { txn, finishes }) => {
                 for (participant, finish) in finishes {
                     let command = Command::Finish(finish);
-                    propose_on(node, participant, command, FINISH_WAIT).await?;
+                    propose_on(node, (participant, node.router().layout()), command, FINISH_WAIT)
+                        .await?;
                 }
                 Some(txn)
             }

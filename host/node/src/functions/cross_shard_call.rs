@@ -235,7 +235,8 @@ impl<'a> Requests<'a> {
             Vec::from_iter(calls.iter().map(|it| scheduler.estimate(self.owner, &it.call)));
         let permit = scheduler.admit(self.owner, Executor::Background, &estimates).await?;
         let time = self.replica.now();
-        let mut cache = ReadCache::new(self.replica.reader.router());
+        let mut cache =
+            ReadCache::new(calls.first().map(|it| it.header.router).unwrap_or_default());
         let work = move |reads: &ShardReads<'_>| {
             let mut micros = 0;
             Vec::from_iter(calls.into_iter().map(|call| {
@@ -304,7 +305,7 @@ impl<'a> Requests<'a> {
             }
             let verdict;
             (pending, verdict) =
-                submit(self.runner, (self.replica.id, self.owner), pending).await?;
+                submit(self.runner, (self.replica.id, self.owner, self.layout), pending).await?;
             match verdict? {
                 CoordinatorReply::Outcome(outcome) => {
                     self.record(&pending);
@@ -376,11 +377,11 @@ impl<'a> Requests<'a> {
     /// recorded in the session. Otherwise, a retry that the client sent after a timeout could still
     /// commit afterward.
     async fn conclude(&self, requester: Requester, outcome: Bytes) -> Response {
-        use Refusal::{SequenceExpired, SessionUnknown, WrongPath};
+        use Refusal::{Sealed, SequenceExpired, SessionUnknown, WrongPath};
         let reported = match (!Outcome::is_result(&outcome)).then(|| decode(&outcome)) {
             // These requests can never be applied, or continue on the other path.
             Some(Ok(Outcome::Refused(SessionUnknown | SequenceExpired | WrongPath { .. }))) => None,
-            Some(Ok(Outcome::Faulted { .. })) => None,
+            Some(Ok(Outcome::Faulted { .. } | Outcome::Refused(Sealed))) => None,
             other => other.and_then(Result::ok),
         };
         let Some(reported) = reported else { return Ok(outcome) };

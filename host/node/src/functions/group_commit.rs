@@ -22,6 +22,7 @@ use aspen_core::entry::Outcome;
 use aspen_core::function::CallEnd;
 use aspen_core::ids::{Owner, ShardId, Timestamp, TxnId};
 use aspen_core::limits::TXN_BYTES_MAX;
+use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use aspen_core::two_phase::{LockSet, Reserve};
 use aspen_protocol::ErrorReply;
@@ -45,6 +46,7 @@ use crate::replication::{local_leader, send_to_leader};
 struct Attempt<'a> {
     runner: &'a FunctionRunner,
     replica: &'a Replica,
+    router: ShardRouter,
     txn: TxnId,
     owner: Owner,
     priority: Timestamp,
@@ -112,7 +114,7 @@ async fn serve(runner: Arc<FunctionRunner>, id: QueueId) {
 /// the time that the group queued for other attempts.
 async fn commit(
     runner: &FunctionRunner,
-    (shard, owner): QueueId,
+    id @ (shard, owner, layout): QueueId,
     members: Vec<Pending>,
     reserves: bool,
     waited: &mut Duration,
@@ -121,12 +123,21 @@ async fn commit(
         Ok(replica) => replica,
         Err(error) => return members.into_iter().map(|it| (it, Err(error.clone()))).collect(),
     };
+    let header = replica.reader.header();
+    let router = header.router;
+    let current = router.layout();
+    if header.is_sealed() || current != layout {
+        let refusal =
+            if header.is_sealed() { Refusal::Sealed } else { Refusal::WrongLayout { current } };
+        return members.into_iter().map(|it| (it, Ok(refused(refusal.clone())))).collect();
+    }
     let txn = TxnId { started: replica.now(), coordinator: shard, nonce: rand::random() };
     let guard = runner.attempts.begin(txn).await;
     // A retry queues behind the groups that are already running, unless it keeps conflicting.
     let priority = members[0].priority.filter(|_| members[0].conflicts > 2).unwrap_or(txn.started);
     let reserved = BTreeMap::new();
-    let mut attempt = Attempt { runner, replica, txn, owner, priority, reserved, waited: None };
+    let mut attempt =
+        Attempt { runner, replica, router, txn, owner, priority, reserved, waited: None };
     let Ok((members, mut sequencer)) = attempt.sequence(members, reserves).await else {
         return vec![];
     };
@@ -142,7 +153,7 @@ async fn commit(
     if reserves {
         coordinator.reserved(priority, attempt.reserved.into_keys());
     }
-    let mut replies = drive(runner.node.clone(), guard, coordinator).await.into_iter();
+    let mut replies = drive(runner.node.clone(), guard, layout, coordinator).await.into_iter();
     let mut was_contended = attempt.waited.is_some() || sequencer.micros > 0;
     let verdicts = members.into_iter().zip(sequencer.excluded).map(|(mut pending, excluded)| {
         let verdict =
@@ -160,7 +171,7 @@ async fn commit(
         (pending, verdict)
     });
     let verdicts = verdicts.collect();
-    runner.groups.record((shard, owner), was_contended);
+    runner.groups.record(id, was_contended);
     verdicts
 }
 
@@ -223,7 +234,7 @@ impl Attempt<'_> {
             send_to_leader(&runner.node, *shard, LeaderRequest::Reserve(reserve), PREPARE_WAIT)
         }));
         let replies = replies.await;
-        let mut cache = ReadCache::new(self.replica.reader.router());
+        let mut cache = ReadCache::new(self.router);
         let mut time = self.replica.now();
         let mut revisions = Revisions::new();
         let mut unresponsive = BTreeSet::new();

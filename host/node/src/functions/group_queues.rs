@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use aspen_core::cross_shard::{CoordinatorReply, CrossShardCall, Member, Run};
 use aspen_core::function::Contention;
-use aspen_core::ids::{Owner, ShardId, Timestamp};
+use aspen_core::ids::{LayoutId, Owner, ShardId, Timestamp};
 use aspen_core::limits::{GROUP_BYTES_MAX, GROUP_MEMBERS_MAX};
 use aspen_core::sync::Mutex;
 use aspen_protocol::ErrorReply;
@@ -19,8 +19,8 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::limits::CONTENDED_GROUPS;
 
-/// A coordinator's shard and a principal.
-pub type QueueId = (ShardId, Owner);
+/// A coordinator's shard, a principal, and the layout by which the transactions were split.
+pub type QueueId = (ShardId, Owner, LayoutId);
 
 /// The result of one attempt. An error means that the transaction did not commit.
 pub type Verdict = Result<CoordinatorReply, ErrorReply>;

@@ -13,7 +13,7 @@ use aspen_core::access::AccessList;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Entry, EntryBatch, Outcome};
-use aspen_core::ids::{Caller, Name, Owner, Revision, ShardId, Timestamp};
+use aspen_core::ids::{Caller, LayoutId, Name, Owner, Revision, ShardId, Timestamp};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Header, QueuedTimer, Timer, TimerId, TimerPage, TimerQueue, TimerState};
 use aspen_core::view::{HostError, View};
@@ -40,6 +40,8 @@ use crate::replication::{LocalNode, ShardJobs, synced_leader};
 /// A leader's position in a shard's timers. It only avoids reads.
 #[derive(Default)]
 struct Progress {
+    /// The layout under which the other fields were set.
+    layout: LayoutId,
     /// Each owner's position in its queue.
     queues: BTreeMap<Owner, TimerQueue>,
     /// When to discard the positions, to find timers that were locked or set in the past.
@@ -115,8 +117,11 @@ impl Progress {
     /// Returns true if the shard's status shows that no timer can be due.
     fn is_idle(&mut self, replica: &Replica) -> bool {
         let header = replica.reader.status().header;
-        if header.timers_paused {
-            // A restore adds timers without assigning new revisions.
+        // A restore and a reshard add timers without assigning new revisions.
+        if std::mem::replace(&mut self.layout, header.router.layout()) != self.layout {
+            (self.idle, self.rewind) = (None, None);
+        }
+        if header.timers_paused || header.is_sealed() {
             self.idle = None;
             return true;
         }
@@ -146,7 +151,8 @@ impl Progress {
         instant: Instant,
     ) -> Result<Vec<Owner>, HostError> {
         if TimerQueue::last_change(view)?.is_none() {
-            *self = Self { idle: Some((header.revision, now.after(u64::MAX))), ..Self::default() };
+            let idle = Some((header.revision, now.after(u64::MAX)));
+            *self = Self { idle, layout: self.layout, ..Self::default() };
             return Ok(vec![]);
         }
         let is_rewound = self.rewind.is_none_or(|rewind| rewind <= instant);
@@ -191,6 +197,9 @@ async fn drain(
     loop {
         let runner =
             runner.upgrade().filter(|it| it.node.leads(replica.id) && replica.has_quorum())?;
+        if replica.reader.header().is_sealed() {
+            return None;
+        }
         let now = replica.now();
         let instant = Instant::now();
         let mut moved = std::mem::take(progress);

@@ -203,7 +203,10 @@ pub async fn changed_keys(
         replica.watchers.wait(&replica.reader, &KeyRange::all(), after, until).await;
     }
     let mut bytes = 0;
-    let read = replica.reader.fold_changes(after, Vec::new(), move |keys, set| {
+    let read = replica.reader.fold_changes(after, Some(Vec::new()), move |keys, set| {
+        // A reshard may have moved any key.
+        keys.take_if(|_| set.layout().is_some());
+        let Some(keys) = keys else { return false };
         if bytes > CHANGES_READ_BYTES {
             return false;
         }
@@ -213,5 +216,5 @@ pub async fn changed_keys(
     });
     // After an error, the functions run again and report it if it persists.
     let read = read.await.ok().and_then(Result::ok);
-    Ok(read.map(|(keys, read)| ChangedKeys { keys, through: read.through }))
+    Ok(read.and_then(|(keys, read)| Some(ChangedKeys { keys: keys?, through: read.through })))
 }

@@ -14,7 +14,7 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{encode, encoded_len};
 use aspen_core::entry::{Outcome, QueryReply};
 use aspen_core::function::Call;
-use aspen_core::ids::{ComponentHash, Owner, ShardId};
+use aspen_core::ids::{ComponentHash, LayoutId, Owner, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::CHANGES_WAIT_MS_MAX;
 use aspen_core::sync::{Mutex, MutexGuard};
@@ -25,7 +25,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::access::scope_of;
+use crate::access::{Sender, scope_of};
 use crate::functions::{Dependencies, FunctionRunner, query_tracked, respond};
 use crate::limits::{
     LIVE_BYTES_MAX, LIVE_CLOCK_INTERVAL, LIVE_IDLE_MAX, LIVE_RANGE_BYTES, LIVE_SLOT_BYTES,
@@ -51,6 +51,7 @@ pub struct LiveQueries {
 struct Poll<'a> {
     runner: &'a FunctionRunner,
     from: PeerId,
+    layout: LayoutId,
     query: Query,
     /// The cost of its evaluations so far.
     units: u64,
@@ -72,7 +73,7 @@ impl LiveQueries {
     pub async fn poll(
         self: &Arc<Self>,
         runner: &FunctionRunner,
-        from: PeerId,
+        sender: &Sender<'_>,
         Subscribe { query, seen, wait_ms }: Subscribe,
     ) -> Result<Box<LiveUpdate>, ErrorReply> {
         if query.dry_run || !query.call.reads.is_empty() {
@@ -84,8 +85,9 @@ impl LiveQueries {
         let sweep = || node.tasks().spawn(Sweeper(self.clone()).run(Arc::downgrade(node)));
         self.sweeper.call_once(sweep);
         let wait = Duration::from_millis(wait_ms.min(CHANGES_WAIT_MS_MAX).into());
+        let query = Query { consistency: RECENT, ..query };
         let mut poll =
-            Poll { runner, from, query: Query { consistency: RECENT, ..query }, units: 0 };
+            Poll { runner, from: sender.origin.id, layout: sender.layout, query, units: 0 };
         let mut is_private = false;
         loop {
             let series = self.find(&poll, is_private);
@@ -119,7 +121,7 @@ impl LiveQueries {
     fn find(&self, poll: &Poll<'_>, is_private: bool) -> Arc<Series> {
         let Query { shard, call, cross_shard, .. } = &poll.query;
         let Call { key, component, function, args, scope, .. } = call;
-        let routing = (shard, key, cross_shard);
+        let routing = (poll.layout, shard, key, cross_shard);
         let shared = hash(&(routing, component, function, args, &scope.keys, scope.cross_shard));
         let private = hash(&(shared, poll.from.as_bytes(), &scope.principal));
         let mut all = self.series();

@@ -32,7 +32,7 @@ pub fn cluster(node: &LocalNode) -> Result<ClusterInfo, ErrorReply> {
 
 /// Returns the status of this node and its replicas.
 pub fn status(node: &LocalNode) -> NodeStatus {
-    let shards = node.router().all().filter_map(|shard| node.shard_status(shard)).collect();
+    let shards = node.groups().filter_map(|shard| node.shard_status(shard)).collect();
     let disk = disk_use(node);
     NodeStatus {
         node: node.id(),

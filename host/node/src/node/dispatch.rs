@@ -20,7 +20,7 @@ use crate::live::LiveQueries;
 use crate::monitoring::{RequestRecorder, Waits};
 use crate::reads::WatchLag;
 use crate::replication::{LocalNode, start_verification, synced_leader, verification};
-use crate::{access, functions, jobs, monitoring, placement, reads, writes};
+use crate::{access, functions, jobs, monitoring, placement, reads, reshard, writes};
 
 /// The state of every feature. A handler receives only the parts that it uses.
 pub struct Features {
@@ -115,14 +115,16 @@ async fn dispatch_one(
         }
         Watermark(it, reply) => reply(reads::watermark(node, it).await?),
         Time(it, reply) => reply(synced_leader(node, it.shard).await?.now()),
-        Changes(it, reply) => reply(Box::pin(reads::changes(node, watch_lag, it)).await?),
+        Changes(it, reply) => {
+            reply(Box::pin(reads::changes(node, watch_lag, sender.layout, it)).await?)
+        }
         ChangeLog(it, reply) => reply(reads::change_log(node, it.shard).await?),
         CatalogLog(it, reply) => reply(reads::catalog_log(node, it.shard, it.after).await?),
         Lease(it, reply) => reply(Box::pin(reads::lease(node, it.shard, it.lease)).await?),
         Leases(it, reply) => reply(Box::pin(reads::leases(node, it.shard, it.after)).await?),
         Query(it, reply) => reply(Box::pin(functions::query(runner, from, it)).await?),
         QueryHistorical(it, reply) => reply(Box::pin(query_historical(runner, sender, it)).await?),
-        Subscribe(it, reply) => reply(Box::pin(features.live.poll(runner, from, it)).await?),
+        Subscribe(it, reply) => reply(Box::pin(features.live.poll(runner, sender, it)).await?),
         ReplayCall(it, reply) => reply(Box::pin(functions::replay_call(runner, sender, it)).await?),
         Components(_, reply) => reply(Box::pin(functions::aliases(node)).await?),
         Component(it, reply) => reply(Box::pin(functions::component_part(node, it)).await?),
@@ -133,6 +135,7 @@ async fn dispatch_one(
         Statistics(it, reply) => reply(functions::statistics(node, it.shard).await?),
         Timers(it, reply) => reply(functions::timers(node, it).await?),
         Jobs(it, reply) => reply(jobs::list(node, it.shard).await?),
+        Resharding(it, reply) => reply(Box::pin(reshard::status(node, it)).await?),
         SwitchProfile(it, reply) => reply(functions::switch_profile(node, it).await?),
         Place(it, reply) => reply(Box::pin(placement::place(node, sender.invited(), it)).await?),
         Join(it, reply) => reply(Box::pin(placement::join(node, sender.invited(), it)).await?),

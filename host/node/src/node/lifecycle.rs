@@ -12,6 +12,7 @@ use aspen_client::Client;
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome, RestoredPart};
 use aspen_core::ids::{Caller, Name, NodeId, Owner, ShardId};
+use aspen_core::limits::SHARDS_MAX;
 use aspen_core::placement::{Placement, ShardRouter};
 use aspen_functions::WasmFunctions;
 use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, SharedPool, Transport};
@@ -359,7 +360,7 @@ async fn open_replicas(Features { node, access, .. }: &Features) -> Result<(), N
         let is_placed = || node.map().placement.hosts(node.id(), *shard);
         node.opener().dir(*shard).exists() || has_log() || is_placed()
     };
-    let here: Vec<ShardId> = node.router().all().filter(is_here).collect();
+    let here: Vec<ShardId> = (0..SHARDS_MAX).map(ShardId::new).filter(is_here).collect();
     let mut opened = stream::iter(here)
         .map(|shard| {
             let node = node.clone();
@@ -384,6 +385,7 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(access::follow(weak(), Arc::downgrade(access)));
     tasks.spawn(audit::flush_denials(Arc::downgrade(access), access.audit_queue.clone()));
     tasks.spawn(placement::reconcile(weak()));
+    tasks.spawn(crate::reshard::run(weak()));
     tasks.spawn(replication::send_heartbeats(weak(), heartbeat));
     tasks.spawn(replication::measure_round_trips(weak(), heartbeat));
     tasks.spawn(replication::replicate_round_trip(weak(), heartbeat));

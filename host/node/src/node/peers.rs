@@ -18,10 +18,10 @@ use serde::Serialize;
 
 use crate::cross_shard::Attempts;
 use crate::node::dispatch::Features;
-use crate::peer::{Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage, ViewStep};
+use crate::peer::{Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LeaderServer, LocalNode, confirmed_shards, digests, local_replica};
-use crate::{access, cross_shard, functions, live, placement, reads};
+use crate::{access, cross_shard, functions, live, placement, reads, reshard};
 
 /// Handles a message sent by `from`.
 pub async fn serve_peer(features: &Features, from: PeerId, body: Bytes) -> Bytes {
@@ -152,9 +152,7 @@ async fn serve_leader(
     if replica.leader() != Some(node.id()) {
         return LeaderReply::NotLeader(replica.leader_address().map(|(_, address)| address));
     }
-    use LeaderRequest::{ChangedKeys, Fetch, Snapshot, View};
-    let is_read =
-        matches!(request, Fetch(_) | Snapshot(_) | ChangedKeys { .. } | View(ViewStep::Pin(..)));
+    let is_read = request.needs_layout();
     // Either node may be the one with the outdated layout, so the sender retries.
     let is_misrouted =
         || is_read && shard != ShardId::SYSTEM && reads::check_layout(node, shard, layout).is_err();
@@ -199,6 +197,9 @@ async fn dispatch_leader(
         }
         LeaderRequest::ChangedKeys { after, wait } => {
             LeaderReply::ChangedKeys(Box::pin(live::changed_keys(replica, after, wait)).await?)
+        }
+        LeaderRequest::Reshard(change, request) => {
+            LeaderReply::Reshard(Box::pin(reshard::serve(node, replica, change, request)).await)
         }
         LeaderRequest::Fetch(fetch) => {
             LeaderReply::Fetched(Box::pin(replica.fetch(&fetch, Fetch::read)).await?)

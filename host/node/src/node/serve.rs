@@ -18,9 +18,10 @@ use std::time::Duration;
 use aspen_core::access::{AuditKind, Grant};
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::{append, encode};
-use aspen_core::entry::Command;
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ShardId, Timestamp};
 use aspen_core::placement::ShardRouter;
+use aspen_core::refusal::Refusal;
 use aspen_net::Origin;
 use aspen_protocol::audited::change_of;
 use aspen_protocol::authorize::authorize;
@@ -41,7 +42,7 @@ use crate::monitoring::{
 };
 use crate::node::dispatch::{Features, dispatch};
 use crate::placement::with_current_addresses;
-use crate::reads::{check_layout, check_shard};
+use crate::reads::{await_switch, check_layout, check_shard, is_switching, outlives_layout};
 use crate::replication::LocalNode;
 
 /// A batch that is being served.
@@ -54,6 +55,8 @@ struct Batch<'a> {
     is_mutation: bool,
     /// True if apply checks the layout, which it does after looking the request up in its session.
     has_session: bool,
+    /// See [`outlives_layout`].
+    outlives_layout: bool,
     needs_list: bool,
     /// True if the batch has only one request, so that waiting cannot delay other requests.
     may_wait: bool,
@@ -116,11 +119,15 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         shard: first.shard(),
         is_mutation: first.is_mutation(),
         has_session: has_session(first),
+        outlives_layout: outlives_layout(first),
         needs_list,
         may_wait: requests.len() == 1,
         started,
         waits: Waits { access: started.elapsed(), ..Waits::default() },
     };
+    if let Err(error) = batch.await_switch().await {
+        return reject(&features.node, error);
+    }
     let (slots, admitted) = batch.admit(requests).await;
     let span = if batch.may_wait { slots[0].span.clone() } else { Span::none() };
     let results = batch.execute(admitted).instrument(span).await;
@@ -184,10 +191,24 @@ impl<'a> Batch<'a> {
         (slots, accepted)
     }
 
-    /// Checks the batch's layout and returns its router. Returns `None` if the batch is not for a
-    /// data shard, or if the check is left to apply.
+    /// Returns the data shard whose current layout the batch needs, if any.
+    fn routed_shard(&self) -> Option<ShardId> {
+        self.shard.filter(|shard| *shard != ShardId::SYSTEM && !self.outlives_layout)
+    }
+
+    /// Waits while the shard is paused for a reshard.
+    async fn await_switch(&self) -> Result<(), ErrorReply> {
+        let node = &self.features.node;
+        match self.routed_shard().filter(|it| is_switching(node, *it, self.sender.layout)) {
+            Some(shard) => Box::pin(await_switch(node, shard, self.sender.layout)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Checks the batch's layout and returns its router. Returns `None` if the batch needs no check,
+    /// or if the check is left to apply.
     fn check_layout(&self) -> Result<Option<ShardRouter>, ErrorReply> {
-        let shard = self.shard.filter(|shard| *shard != ShardId::SYSTEM && !self.has_session);
+        let shard = self.routed_shard().filter(|_| !self.has_session);
         shard.map(|shard| check_layout(&self.features.node, shard, self.sender.layout)).transpose()
     }
 
@@ -269,9 +290,17 @@ impl<'a> Batch<'a> {
 
     /// Rechecks the layout and the permissions, which may have changed during a long request such
     /// as a watch, or while the machine was stalled.
-    async fn recheck(&self, results: Results) -> Results {
+    async fn recheck(&self, mut results: Results) -> Results {
         if !self.is_mutation {
             self.check_layout()?;
+        }
+        // The client sends the write again with the same id, and it then waits for the switch.
+        for result in results.iter_mut().flatten().filter(|_| self.has_session) {
+            if let Ok(Response::Outcome(outcome)) = result
+                && Outcome::refusal_of(outcome) == Some(Refusal::Sealed)
+            {
+                *result = Err(ErrorReply::Deferred);
+            }
         }
         let Some(client) = self.sender.client else { return results };
         // For a write, any other error would imply that it was not applied.

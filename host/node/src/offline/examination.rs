@@ -9,6 +9,7 @@ use std::path::Path;
 
 use aspen_core::entry::decode_batch;
 use aspen_core::ids::ShardId;
+use aspen_core::limits::SHARDS_MAX;
 use aspen_store::{ReplicaFiles, ShardLog, StoreError, examine};
 use openraft::{EntryPayload, RaftLogReader};
 use snafu::ResultExt;
@@ -41,7 +42,7 @@ pub async fn examine_directory(
     }
     let log = directory.open_log()?;
     log.verify()?;
-    for shard in [ShardId::SYSTEM].into_iter().chain((0..identity.shards).map(ShardId::new)) {
+    for shard in [ShardId::SYSTEM].into_iter().chain((0..SHARDS_MAX).map(ShardId::new)) {
         let dir = directory.shard(shard);
         let log = log.shard(shard);
         // After a replica moves to another node, only its Raft vote remains here.

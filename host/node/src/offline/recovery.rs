@@ -21,10 +21,12 @@ use std::path::Path;
 
 use aspen_core::access::{ACCESS_KEY, Policy};
 use aspen_core::codec::decode;
+use aspen_core::entry::{Command, ReshardStep};
 use aspen_core::function::Functions;
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
 use aspen_core::key::Key;
-use aspen_core::placement::ShardRouter;
+use aspen_core::placement::{LayoutChange, PLACEMENT_KEY, Placement, ShardLayout, ShardRouter};
+use aspen_core::state::Header;
 use aspen_store::{Replay, ShardLog, StateConfig};
 use serde::de::DeserializeOwned;
 use snafu::{ResultExt, ensure};
@@ -98,7 +100,8 @@ pub async fn recover(
     let (cluster, router) = RecoverySource::cluster_of(sources)?;
     let mut shards = vec![];
     let mut unreadable = vec![];
-    for shard in router.all().chain([ShardId::SYSTEM]) {
+    let groups = sources.iter().map(RecoverySource::groups).max().unwrap_or_default();
+    for shard in (0..groups).map(ShardId::new).chain([ShardId::SYSTEM]) {
         let mut replicas: Vec<_> = sources.iter().map(|it| (it, it.log.shard(shard))).collect();
         replicas.retain(|(_, log)| log.last().is_some());
         replicas.sort_by_key(|(_, log)| std::cmp::Reverse(log.last()));
@@ -124,14 +127,48 @@ pub async fn recover(
         }
         progress(shard);
     }
-    let system = shards.pop_if(|last| last.shard == ShardId::SYSTEM);
+    let mut system = shards.pop_if(|last| last.shard == ShardId::SYSTEM);
+    let map = system.as_mut().map(|system| value::<Placement>(&mut system.state, PLACEMENT_KEY));
+    let map =
+        map.transpose().boxed().context(RaftSnafu { what: "cannot read the placement map" })?;
     let policy_as_of = system.as_ref().filter(|it| !it.is_complete).map(|it| it.time);
     let policy = system.map(|mut system| policy(&mut system.state)).transpose();
     let policy = policy.boxed().context(RaftSnafu { what: "cannot read the access policy" })?;
     let doubts = transactions::resolve(&mut shards, functions).await;
     let doubts = doubts.boxed().context(RaftSnafu { what: "cannot resolve transactions" })?;
+    let layout = switch_all(&mut shards, map.unwrap_or_default(), functions);
+    let layout = layout.boxed().context(RaftSnafu { what: "cannot complete the reshard" })?;
+    let router = layout.map_or(router, |it| it.router);
+    shards.retain(|it| router.has(it.shard));
     ensure!(!shards.is_empty(), SourcesSnafu { reason: no_replica(&unreadable) });
     Ok(Recovered { cluster, router, shards, policy, policy_as_of, doubts, unreadable })
+}
+
+/// Returns the latest layout that the map or any shard has reached, and switches the other shards to
+/// it. A reshard that has not got that far needs no cleanup, because its copies are hidden.
+fn switch_all(
+    shards: &mut [RecoveredShard],
+    map: Placement,
+    functions: &dyn Functions,
+) -> io::Result<Option<ShardLayout>> {
+    let reached = shards.iter().map(|it| it.state.header());
+    let reached = reached.map(|Header { router, switched: (revision, time), .. }| ShardLayout {
+        router,
+        revision,
+        time,
+    });
+    let latest = reached.chain(map.layouts).max_by_key(|it| (it.router.layout(), it.revision));
+    let Some(ShardLayout { router: to, revision, time }) = latest else { return Ok(None) };
+    for RecoveredShard { state, shard, .. } in shards {
+        let from = state.header().router;
+        // A shard that has lost the start of the job would still show the keys that have moved.
+        let steps = [ReshardStep::Begin { attempt: 0 }, ReshardStep::Switch { revision, time }];
+        for step in steps.into_iter().filter(|_| from != to && to.has(*shard)) {
+            let command = Command::Reshard(LayoutChange { from, to }, step.into());
+            state.apply_own(functions, &transactions::entry(state.header(), command))?;
+        }
+    }
+    Ok(latest)
 }
 
 fn no_replica(unreadable: &[(NodeId, ShardId, String)]) -> String {
@@ -176,12 +213,13 @@ async fn rebuild(
 }
 
 fn policy(system: &mut Replay) -> io::Result<Policy> {
-    fn value<T: Default + DeserializeOwned>(system: &mut Replay, name: &str) -> io::Result<T> {
-        let key = Key::try_from(name).map_err(io::Error::other)?;
-        match system.read(|view, _| view.get(&key))?.map_err(io::Error::other)? {
-            Some(record) => decode(record.value.as_bytes()).map_err(io::Error::other),
-            None => Ok(T::default()),
-        }
-    }
     Ok(Policy::new(value(system, ACCESS_KEY)?, value(system, BUDGETS_KEY)?))
+}
+
+fn value<T: Default + DeserializeOwned>(system: &mut Replay, name: &str) -> io::Result<T> {
+    let key = Key::try_from(name).map_err(io::Error::other)?;
+    match system.read(|view, _| view.get(&key))?.map_err(io::Error::other)? {
+        Some(record) => decode(record.value.as_bytes()).map_err(io::Error::other),
+        None => Ok(T::default()),
+    }
 }

@@ -6,6 +6,7 @@ use aspen_core::cross_shard::{Fetch, Fetched};
 use aspen_core::entry::Command;
 use aspen_core::ids::{NodeId, Owner, Revision, Timestamp, TxnId, ViewId};
 use aspen_core::key::{Key, KeyRange};
+use aspen_core::placement::LayoutChange;
 use aspen_core::two_phase::{Decision, Reserve};
 use aspen_protocol::ErrorReply;
 use bytes::Bytes;
@@ -31,6 +32,8 @@ pub enum LeaderRequest {
     Snapshot(SnapshotStep),
     /// Requests the keys that changed after a revision, optionally waiting briefly for a commit.
     ChangedKeys { after: Revision, wait: bool },
+    /// Does a shard's part of the work of a reshard.
+    Reshard(LayoutChange, ReshardRequest),
 }
 
 /// A response from a shard's leader.
@@ -56,6 +59,57 @@ pub enum LeaderReply {
     Snapshot(Result<SnapshotReply, ErrorReply>),
     /// The changed keys, or `None` if the change log cannot supply them.
     ChangedKeys(Option<ChangedKeys>),
+    /// The result of the work.
+    Reshard(Result<ReshardReply, ReshardError>),
+}
+
+impl LeaderRequest {
+    /// True for a read that is served only under the layout that it names. The reads of a call are
+    /// exempt, because its prepares validate them.
+    pub fn needs_layout(&self) -> bool {
+        matches!(self, Self::Snapshot(_) | Self::ChangedKeys { .. } | Self::View(ViewStep::Pin(..)))
+    }
+}
+
+/// The work that a reshard's driver requests from a shard (`reshard/source.rs`).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum ReshardRequest {
+    /// Send the next changes to the targets and, if `scans` is true, the next page of keys.
+    Copy { scans: bool },
+    /// Send the settings, so that little remains to do during the pause.
+    Prepare,
+    /// Send everything that the targets lack, while sealed by this attempt.
+    Vote { attempt: u32 },
+}
+
+/// The result of a [`ReshardRequest`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum ReshardReply {
+    Copied {
+        /// True if every page has been sent.
+        is_scanned: bool,
+        /// True if more changes remain than one request sends.
+        is_behind: bool,
+        /// True if the shard has been written since the last request.
+        is_busy: bool,
+    },
+    Prepared,
+    /// The shard can switch after its final revision and entry time.
+    Voted {
+        revision: Revision,
+        time: Timestamp,
+    },
+}
+
+/// Why a step of a reshard has failed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ReshardError {
+    /// The state has changed in the meantime, so another attempt may succeed.
+    Outdated,
+    /// The job must wait until this problem is solved.
+    Blocked(String),
+    /// The job must be canceled for this reason.
+    Impossible(String),
 }
 
 /// The keys that consecutive revisions changed.

@@ -17,7 +17,9 @@ use aspen_protocol::TimingStatus;
 use aspen_store::TimeScale;
 use tokio::time::Instant;
 
-use crate::limits::{HEARTBEAT_ROUND_TRIPS, LATE_HEARTBEAT_AGE_MAX, ROUND_TRIP_MAX};
+use crate::limits::{
+    HEARTBEAT_ROUND_TRIPS, HEARTBEAT_SHARE, LATE_HEARTBEAT_AGE_MAX, ROUND_TRIP_MAX,
+};
 
 /// A node's current timeouts.
 pub struct NetworkTiming {
@@ -36,6 +38,8 @@ pub struct RoundTrips {
     pub replicated: Duration,
     /// The latest measurement of each peer that responds.
     pub peers: BTreeMap<NodeId, Measurement>,
+    /// The number of Raft groups, which a reshard may have raised since the node started.
+    pub groups: u32,
     /// The round-trip time of a recent late heartbeat, and when it ended.
     late: Option<(Duration, Instant)>,
 }
@@ -77,7 +81,8 @@ impl NetworkTiming {
         round_trips.late.take_if(|(_, at)| at.elapsed() > LATE_HEARTBEAT_AGE_MAX);
         change(&mut round_trips);
         if !is_injected(Bug::FixedTiming) {
-            self.scale.set(self.heartbeat_min, round_trips.allowed() * HEARTBEAT_ROUND_TRIPS);
+            let heartbeat = round_trips.allowed() * HEARTBEAT_ROUND_TRIPS;
+            self.scale.set(self.heartbeat_min, heartbeat.max(HEARTBEAT_SHARE * round_trips.groups));
         }
     }
 

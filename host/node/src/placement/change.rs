@@ -132,6 +132,7 @@ pub async fn change(
     }
     let alive = match change {
         PlacementChange::AddNode { .. } | PlacementChange::LeaderZones { .. } => BTreeSet::new(),
+        PlacementChange::CancelReshard => BTreeSet::new(),
         _ => alive(node).await,
     };
     let given = Mutex::new(None);

@@ -3,9 +3,10 @@
 //! Guarantees that only one task opens or deletes a given replica at a time, and that a replica is
 //! deleted only when its group no longer depends on it (see `reconcile.rs`).
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::entry::Command;
 use aspen_core::ids::ShardId;
 use aspen_store::{LogId, StoreError};
 use tokio::time::sleep;
@@ -39,7 +40,7 @@ pub async fn open(node: &Arc<LocalNode>, shard: ShardId) -> bool {
 /// the epoch of the leader's map.
 pub async fn host(node: &Arc<LocalNode>, shard: ShardId, epoch: u64) -> bool {
     let map = node.map_of(epoch, HOST_WAIT).await;
-    let exists = shard == ShardId::SYSTEM || shard.get() < node.opener().router.shards();
+    let exists = shard == ShardId::SYSTEM || node.has_group(shard);
     exists && map.epoch >= epoch && open(node, shard).await
 }
 
@@ -52,12 +53,26 @@ pub async fn open_replica(node: &Arc<LocalNode>, shard: ShardId) -> Result<(), N
     {
         node.opener().discard_corrupt_changes(shard).await?;
         opened = node.opener().open(shard).await;
+        // A replica that is being added may have copied the changes before they were lost.
+        if node.map().placement.replicas(shard).is_some_and(|it| it.all().len() > 1) {
+            node.tasks().spawn(discard_changes(Arc::downgrade(node), shard));
+        }
     }
     match opened {
         Ok(replica) => drop(node.set_replica(shard, Some(replica))),
         Err(error) => wait_for_state(node, shard, error)?,
     }
     Ok(())
+}
+
+/// Makes all replicas of `shard` discard their change logs, so that they are equal again.
+async fn discard_changes(node: Weak<LocalNode>, shard: ShardId) {
+    while let Some(node) = node.upgrade() {
+        let request = LeaderRequest::Propose(Command::DiscardChanges);
+        if send_to_leader(&node, shard, request, PREPARE_WAIT).await.is_some() {
+            return;
+        }
+    }
 }
 
 fn is_only_replica(node: &LocalNode, shard: ShardId, purged: LogId) -> Result<bool, StoreError> {

@@ -58,7 +58,7 @@ pub async fn balance_leaders(node: Weak<LocalNode>) {
 /// check.
 async fn transfer_one(node: &LocalNode, responding: &Responding) -> Duration {
     let mut leads: BTreeMap<NodeId, usize> = BTreeMap::new();
-    let replicas = || node.replicas().filter(|replica| replica.id != ShardId::SYSTEM);
+    let replicas = || node.replicas().filter(|replica| node.router().has(replica.id));
     for leader in replicas().filter_map(|replica| replica.leader()) {
         *leads.entry(leader).or_default() += 1;
     }

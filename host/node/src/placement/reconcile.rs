@@ -115,7 +115,7 @@ pub async fn reconcile(node: Weak<LocalNode>) {
             is_settled && *epoch == map.epoch && *passes < RECONCILE_IDLE_PASSES
         };
         let skipped = idle.filter(is_idle);
-        let of_all = node.router().shards() * u16::from(skipped.is_none());
+        let data = node.groups().filter(|_| skipped.is_none());
         // A step that has not added its learner yet may be building a snapshot for it.
         let is_preparing = |id| id != ShardId::SYSTEM && node.leads(id) && jobs.is_busy(id);
         let mut copying = match skipped {
@@ -125,7 +125,7 @@ pub async fn reconcile(node: Weak<LocalNode>) {
             Some(_) => 0,
         };
         idle = Some(skipped.map_or((map.epoch, 0), |(epoch, passes)| (epoch, passes + 1)));
-        for shard in (0..of_all).map(ShardId::new).chain([ShardId::SYSTEM]) {
+        for shard in data.chain([ShardId::SYSTEM]) {
             if jobs.is_busy(shard) {
                 idle = None;
                 continue;

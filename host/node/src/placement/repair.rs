@@ -66,8 +66,8 @@ async fn repair(node: Arc<LocalNode>, shard: ShardId) {
 /// Reads the files of each replica and then the Raft log, pausing for `every` between passes.
 pub async fn scrub_replicas(node: Weak<LocalNode>, every: Duration) {
     sleep(every.min(SCRUB_DELAY)).await;
-    while let Some(router) = node.upgrade().map(|node| node.router()) {
-        for shard in router.all().chain([ShardId::SYSTEM]) {
+    while let Some(groups) = node.upgrade().map(|node| node.groups()) {
+        for shard in groups.chain([ShardId::SYSTEM]) {
             let mut next = Some(Scrub::default());
             while let Some(at) = next
                 && let Some(replica) = node.upgrade().and_then(|node| node.replica(shard))

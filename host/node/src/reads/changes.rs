@@ -7,23 +7,25 @@
 //!
 //! Clients pull each page when they are ready, which provides backpressure. Any sufficiently fresh
 //! replica can respond. Guarantees that there are no gaps between pages, even if the client resumes
-//! on another replica. Out of scope: merging shards (`aspen_client::Watch`).
+//! on another replica. A request reads the changes under the layout that it names, which may be an
+//! earlier one; the last page names the next layout. Out of scope: merging shards (`aspen_client::Watch`).
 
 use std::time::Duration;
 
 use aspen_core::change::ChangeSet;
 use aspen_core::function::Histogram;
-use aspen_core::ids::{Revision, ShardId, Timestamp};
+use aspen_core::ids::{LayoutId, Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
+use aspen_core::placement::ShardLayout;
 use aspen_core::state::{CatalogChange, ChangeLogStatus, Header};
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::View;
 use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency, ErrorReply};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use crate::limits::{CHANGES_FRESHNESS_INTERVAL, CHANGES_READ_BYTES};
+use crate::limits::{CHANGES_FRESHNESS_INTERVAL, CHANGES_READ_BYTES, POLL_INTERVAL, SEALED_WAIT};
 use crate::reads::validation::read_validated;
 use crate::replica::{Replica, WaitEnd, failed};
 use crate::replication::{LocalNode, local_replica, synced_leader};
@@ -43,17 +45,35 @@ impl WatchLag {
 pub async fn changes(
     node: &LocalNode,
     lag: &WatchLag,
+    layout: LayoutId,
     request: ChangesRequest,
 ) -> Result<ChangesPage, ErrorReply> {
     let replica = local_replica(node, request.shard)?;
     replica.ready(request.consistency).await?;
+    let (layout, next) = layout_span(node, &replica, layout, &request).await?;
     if request.consistency == Consistency::Linearizable {
         settled(node, &replica, request.range.clone()).await?;
     }
     let wait_ms = request.wait_ms.min(CHANGES_WAIT_MS_MAX);
     let until = Instant::now() + Duration::from_millis(wait_ms.into());
     let mut after = begin(&replica, &request).await?;
+    if request.from == ChangesFrom::Start {
+        after = after.max(layout.revision);
+    }
     loop {
+        // The shard has switched since the map was read, or the client's map is outdated.
+        let header = replica.reader.header();
+        let is_later = header.router != layout.router && after >= header.switched.0;
+        if next.map_or(is_later, |next| after >= next.revision) {
+            let is_end = |next: &ShardLayout| match request.from {
+                ChangesFrom::Start => true,
+                from => from == ChangesFrom::After(next.revision),
+            };
+            let current = header.router.layout();
+            let next = next.filter(is_end).ok_or(ErrorReply::WrongLayout { current })?;
+            let (after, through, next_layout) = (next.revision, next.revision, Some(next));
+            return Ok(ChangesPage { sets: vec![], after, through, more: false, next_layout });
+        }
         let page = match page(&replica, after, &request).await {
             // The oldest change sets were compacted in the meantime.
             Err(ErrorReply::Compacted { horizon: Some(horizon) })
@@ -64,7 +84,8 @@ pub async fn changes(
             }
             page => page?,
         };
-        if !page.sets.is_empty() || page.more || Instant::now() >= until {
+        let has_news = !page.sets.is_empty() || page.more || page.next_layout.is_some();
+        if has_news || Instant::now() >= until {
             if let Some(last) = page.sets.last() {
                 let lag_ms =
                     if page.more { replica.reader.entry_time().since(last.time) } else { 0 };
@@ -79,9 +100,47 @@ pub async fn changes(
             let sets = vec![];
             let through = waited.unchanged;
             let more = false;
-            return Ok(ChangesPage { sets, after, through, more });
+            return Ok(ChangesPage { sets, after, through, more, next_layout: None });
         }
         after = waited.unchanged;
+    }
+}
+
+/// Returns the named layout and the one after it, once the replica has reached the former and the
+/// placement map has reached the replica.
+async fn layout_span(
+    node: &LocalNode,
+    replica: &Replica,
+    named: LayoutId,
+    request: &ChangesRequest,
+) -> Result<(ShardLayout, Option<ShardLayout>), ErrorReply> {
+    if replica.id == ShardId::SYSTEM {
+        return Ok((ShardLayout::default(), None));
+    }
+    let until = Instant::now() + SEALED_WAIT;
+    loop {
+        let reached = replica.reader.router().layout();
+        let map = node.map();
+        let mut layouts = map.placement.layouts.iter().skip_while(|it| it.router.layout() < named);
+        let layout = layouts.next().filter(|it| it.router.layout() == named);
+        let mapped = map.placement.router().map(|it| it.layout());
+        match layout {
+            Some(layout) if !layout.router.range_shards(&request.range).contains(&replica.id) => {
+                let shard = layout.router.range_shard(&request.range).unwrap_or_default();
+                return Err(ErrorReply::WrongShard { shard });
+            }
+            Some(layout) if named <= reached && Some(reached) <= mapped => {
+                return Ok((*layout, layouts.next().copied()));
+            }
+            None if Some(reached) <= mapped && !replica.reader.header().is_sealed() => {
+                return Err(ErrorReply::WrongLayout { current: reached });
+            }
+            _ if Instant::now() < until => sleep(POLL_INTERVAL).await,
+            _ => {
+                let reason = format!("{} has not switched to {named} yet", replica.id);
+                return Err(ErrorReply::Unavailable { reason });
+            }
+        }
     }
 }
 
@@ -149,8 +208,9 @@ async fn page(
     let request = request.clone();
     let mut bytes = 0;
     let mut read = 0;
-    let take = move |sets: &mut Vec<ChangeSet>, set: &ChangeSet| {
-        if read > CHANGES_READ_BYTES {
+    let take = move |(sets, next): &mut (Vec<ChangeSet>, Option<ShardLayout>), set: &ChangeSet| {
+        *next = set.layout();
+        if read > CHANGES_READ_BYTES || next.is_some() {
             return false;
         }
         read += set.bytes();
@@ -162,13 +222,13 @@ async fn page(
         sets.push(wanted);
         true
     };
-    let found = replica.reader.fold_changes(after, vec![], take).await.map_err(failed)?;
-    let (sets, found) = found.map_err(compacted)?;
+    let found = replica.reader.fold_changes(after, (vec![], None), take).await.map_err(failed)?;
+    let ((sets, next_layout), found) = found.map_err(compacted)?;
     // The replica may have failed while the client was waiting.
     replica.unless_failed(Ok(()))?;
-    let through = found.through;
-    let more = found.through < found.revision;
-    Ok(ChangesPage { sets, after, through, more })
+    let through = next_layout.map_or(found.through, |next| next.revision);
+    let more = next_layout.is_none() && found.through < found.revision;
+    Ok(ChangesPage { sets, after, through, more, next_layout })
 }
 
 pub fn compacted(log: ChangeLogStatus) -> ErrorReply {

@@ -125,6 +125,9 @@ fn refuse(refusal: HistoryRefusal) -> ErrorReply {
                  fewer keys or use a later timestamp"
             )
         }
+        HistoryRefusal::Resharded(revision, time) => {
+            return ErrorReply::Resharded { revision, time };
+        }
         HistoryRefusal::ValueNotKept(key) => return ErrorReply::ValueNotKept { key },
     };
     ErrorReply::Invalid { reason }

@@ -1,8 +1,9 @@
 //! Checks that a read names the shard's layout, and that the shard owns what it reads.
 //!
-//! Guarantees that a misrouted read fails instead of reporting its keys as absent. The entry points
-//! for clients and peers call [`check_layout`] before and after a read. Layout numbers only
-//! increase, so every view that the read used in between had the named layout.
+//! Guarantees that a misrouted read fails instead of reporting its keys as absent, and that a sealed
+//! shard serves no read: another shard may already own its keys. The entry points for clients and
+//! peers call [`check_layout`] before and after a read. Layout numbers only increase, so every view
+//! and placement map that the read used in between had the named layout.
 //!
 //! Out of scope: writes, which apply checks after the session lookup, and the keys that a function
 //! reads, which the function runtime checks.
@@ -10,19 +11,66 @@
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{LayoutId, ShardId};
 use aspen_core::placement::ShardRouter;
-use aspen_protocol::{ChangesRequest, ErrorReply, Request};
+use aspen_protocol::{ChangesFrom, ChangesRequest, ErrorReply, Request};
+use tokio::time::{Instant, sleep};
 
+use crate::limits::{POLL_INTERVAL, SEALED_WAIT};
 use crate::replication::LocalNode;
 
-/// Returns the router of `shard` if its layout is `layout`.
+/// Returns the router of `shard` if its layout is `layout`. Returns `Deferred` during a switch.
 pub fn check_layout(
     node: &LocalNode,
     shard: ShardId,
     layout: LayoutId,
 ) -> Result<ShardRouter, ErrorReply> {
-    let router = node.replica(shard).map_or_else(|| node.router(), |it| it.reader.router());
-    let current = router.layout();
-    if current == layout { Ok(router) } else { Err(ErrorReply::WrongLayout { current }) }
+    let mapped = node.router();
+    let header = node.replica(shard).map(|it| it.reader.header());
+    let router = header.map_or(mapped, |it| it.router);
+    let newest = if router.layout() < mapped.layout() { mapped } else { router };
+    let current = newest.layout();
+    let is_sealed = header.is_some_and(|it| it.is_sealed()) && !is_injected(Bug::ReadWhenSealed);
+    if current > layout && (router.layout() > layout || !is_injected(Bug::ReadWhenSealed)) {
+        Err(ErrorReply::WrongLayout { current })
+    } else if is_sealed || (router != mapped && current == layout && newest.has(shard)) {
+        Err(ErrorReply::Deferred)
+    } else if router.layout() == layout {
+        Ok(router)
+    } else {
+        Err(ErrorReply::WrongLayout { current })
+    }
+}
+
+/// Returns true if a request must wait for the shard's switch to another layout.
+pub fn is_switching(node: &LocalNode, shard: ShardId, layout: LayoutId) -> bool {
+    matches!(check_layout(node, shard, layout), Err(ErrorReply::Deferred))
+}
+
+/// Waits until [`is_switching`] is false.
+pub async fn await_switch(
+    node: &LocalNode,
+    shard: ShardId,
+    layout: LayoutId,
+) -> Result<(), ErrorReply> {
+    let until = Instant::now() + SEALED_WAIT;
+    while is_switching(node, shard, layout) {
+        if Instant::now() >= until {
+            let reason = format!("{shard} is paused while the shard count changes");
+            return Err(ErrorReply::Unavailable { reason });
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Returns true for a read that may continue under an earlier layout: one of an open view, of
+/// the change log from a given position, or of the progress of a reshard.
+pub fn outlives_layout(request: &Request) -> bool {
+    match request {
+        Request::Resharding { .. } => true,
+        Request::Scan(scan) => scan.view.is_some(),
+        Request::Changes(changes) => changes.from != ChangesFrom::Now,
+        _ => false,
+    }
 }
 
 /// Fails if a request reads a key that its shard does not own, or a range that lies entirely on
@@ -37,8 +85,10 @@ pub fn check_shard(router: &ShardRouter, request: &Request) -> Result<(), ErrorR
         | Request::Watermark { shard, range, .. } => (*shard, &[][..], Some(range), &[][..]),
         _ => return Ok(()),
     };
-    // The handler reports a shard that does not exist.
-    if target.get() >= router.shards() || is_injected(Bug::ReadAnyShard) {
+    if !router.has(target) {
+        return Err(ErrorReply::NotFound { what: format!("shard {target}") });
+    }
+    if is_injected(Bug::ReadAnyShard) {
         return Ok(());
     }
     let foreign = keys

@@ -119,7 +119,8 @@ async fn read_unchanged(
 ) -> Result<Option<Fetched>, ErrorReply> {
     let fetched = replica.fetch(fetch, move |fetch, view, header| {
         let is_free = header.prepared == 0 || is_injected(Bug::SnapshotIgnoresLocks);
-        let is_exact = is_free && (header.committed..header.clock).contains(&time);
+        let is_exact =
+            is_free && !header.is_sealed() && (header.committed..header.clock).contains(&time);
         is_exact.then(|| fetch.read(view, header)).transpose()
     });
     fetched.await.map_err(failed)

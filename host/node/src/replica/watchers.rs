@@ -128,7 +128,8 @@ impl Watchers {
     /// Cancellation changes nothing, so the next shared reader repeats the read.
     async fn read(&self, reader: &StateReader, after: Revision) {
         let mut bytes = 0;
-        let take = move |keys: &mut Vec<Key>, set: &ChangeSet| {
+        let take = move |(keys, has_switched): &mut (Vec<Key>, bool), set: &ChangeSet| {
+            *has_switched |= set.layout().is_some();
             let has_capacity = bytes <= CHANGES_READ_BYTES;
             if has_capacity {
                 bytes += set.bytes();
@@ -137,9 +138,9 @@ impl Watchers {
             has_capacity
         };
         // The error can be dropped here, because each affected client encounters it again when it
-        // reads its own page.
-        let (mut keys, through) = match reader.fold_changes(after, vec![], take).await {
-            Ok(Ok((keys, found))) => (keys, Some(found.through)),
+        // reads its own page. The same holds for a reshard.
+        let (mut keys, through) = match reader.fold_changes(after, (vec![], false), take).await {
+            Ok(Ok(((keys, false), found))) => (keys, Some(found.through)),
             _ => (vec![], None),
         };
         let mut waiting = self.waiting();

@@ -50,7 +50,7 @@ async fn poll_leader(node: &LocalNode, leader: &str) {
 
 /// Returns the freshness of the shards that this node leads.
 pub fn confirmed_shards(node: &LocalNode) -> Vec<ConfirmedShard> {
-    let led = node.router().all().chain([ShardId::SYSTEM]).filter_map(|shard| node.replica(shard));
+    let led = node.groups().chain([ShardId::SYSTEM]).filter_map(|shard| node.replica(shard));
     let reported = led.filter_map(|replica| {
         let (index, ago) = replica.confirmed()?;
         // Round up: readers may overestimate staleness but must not underestimate it.

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
 use aspen_core::ids::{LayoutId, NodeId, ShardId};
+use aspen_core::limits::SHARDS_MAX;
 use aspen_core::placement::ShardRouter;
 use aspen_core::sync::RwLock;
 use aspen_functions::WasmFunctions;
@@ -36,6 +37,8 @@ pub type LeaderServer = Box<
 pub struct LocalNode {
     opener: ReplicaOpener,
     slots: BTreeMap<ShardId, ReplicaSlot>,
+    /// The data shards from this one up have never had a replica here.
+    opened: AtomicU16,
     map: watch::Sender<Arc<PlacementMap>>,
     /// Held from reading a stored map until it is adopted, so that the epoch never decreases.
     pub reloading_map: aspen_core::sync::Mutex<()>,
@@ -49,9 +52,10 @@ pub struct LocalNode {
 impl LocalNode {
     /// Creates a node with no replicas and no map.
     pub fn new(opener: ReplicaOpener, leader_server: LeaderServer) -> LocalNode {
-        let shards = opener.router.all().chain([ShardId::SYSTEM]);
+        let shards = (0..SHARDS_MAX).map(ShardId::new).chain([ShardId::SYSTEM]);
         LocalNode {
             slots: shards.map(|shard| (shard, ReplicaSlot::default())).collect(),
+            opened: AtomicU16::new(0),
             map: watch::Sender::default(),
             reloading_map: Default::default(),
             space: Arc::default(),
@@ -82,6 +86,21 @@ impl LocalNode {
     /// map. Each replica checks requests against the layout in its own state.
     pub fn router(&self) -> ShardRouter {
         self.map.borrow().placement.router().unwrap_or(self.opener.router)
+    }
+
+    /// Returns the data shards that have a Raft group. A reshard adds the groups of its new shards
+    /// first, and keeps those that it has emptied.
+    pub fn groups(&self) -> impl Iterator<Item = ShardId> + use<> {
+        (0..self.group_count()).map(ShardId::new)
+    }
+
+    /// Returns true if `shard` is one of [`Self::groups`].
+    pub fn has_group(&self, shard: ShardId) -> bool {
+        shard.get() < self.group_count()
+    }
+
+    fn group_count(&self) -> u16 {
+        self.opener.router.shards().max(self.map.borrow().placement.shards.len() as u16)
     }
 
     /// Returns true if this node leads `shard`, as far as it knows.
@@ -141,6 +160,7 @@ impl LocalNode {
     /// previous replica.
     pub fn set_replica(&self, shard: ShardId, new: Option<Replica>) -> Option<Arc<Replica>> {
         let ReplicaSlot { replica, waiting, .. } = &self.slots[&shard];
+        self.opened.fetch_max(shard.get().checked_add(1).unwrap_or(0), Ordering::SeqCst);
         let mut replica = replica.write();
         *waiting.lock() = None;
         std::mem::replace(&mut *replica, new.map(Arc::new))
@@ -148,7 +168,9 @@ impl LocalNode {
 
     /// Returns the running local replicas, with the system group last.
     pub fn replicas(&self) -> impl Iterator<Item = Arc<Replica>> {
-        self.slots.values().filter_map(|slot| slot.replica.read().clone())
+        let data = self.slots.range(..ShardId::new(self.opened.load(Ordering::SeqCst)));
+        let slots = data.map(|(_, slot)| slot).chain(self.slots.get(&ShardId::SYSTEM));
+        slots.filter_map(|slot| slot.replica.read().clone())
     }
 
     /// Returns this node's copy of the placement map.
@@ -171,6 +193,7 @@ impl LocalNode {
             tracing::info!(epoch = map.epoch, "the cluster's nodes are [{}]", nodes.join(" "));
         }
         self.membership().set_members(Members::from(&map));
+        self.timing().update(|known| known.groups = map.placement.shards.len() as u32);
         if map.placement.nodes.len() > 1 {
             self.clock().anchor();
         }

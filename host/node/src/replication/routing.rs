@@ -16,7 +16,9 @@ use aspen_protocol::{Consistency, ErrorReply};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::limits::{BULK_WRITE_WAIT, LEADER_ATTEMPT_WAIT, LEADER_RETRY, REQUEST_ROUND_TRIPS};
+use crate::limits::{
+    BULK_WRITE_WAIT, LEADER_ATTEMPT_WAIT, LEADER_RETRY, REQUEST_ROUND_TRIPS, RESHARD_STEP_WAIT,
+};
 use crate::peer::{LeaderReply, LeaderRequest, parse_address};
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
@@ -29,18 +31,30 @@ pub fn send_to_leader(
     request: LeaderRequest,
     limit: Duration,
 ) -> BoxFuture<'_, Option<LeaderReply>> {
+    let layout = if shard == ShardId::SYSTEM { LayoutId::FIRST } else { node.router().layout() };
+    send_routed(node, (shard, layout), request, limit)
+}
+
+/// Like [`send_to_leader`], for a request that was routed by a given layout.
+pub fn send_routed(
+    node: &LocalNode,
+    (shard, layout): (ShardId, LayoutId),
+    request: LeaderRequest,
+    limit: Duration,
+) -> BoxFuture<'_, Option<LeaderReply>> {
     let limit = node.timing().allow(limit, REQUEST_ROUND_TRIPS);
-    Box::pin(send_until(node, shard, request, Instant::now() + limit))
+    Box::pin(send_until(node, (shard, layout), request, Instant::now() + limit))
 }
 
 async fn send_until(
     node: &LocalNode,
-    shard: ShardId,
+    (shard, layout): (ShardId, LayoutId),
     request: LeaderRequest,
     until: Instant,
 ) -> Option<LeaderReply> {
     let mut hint = None;
-    let layout = if shard == ShardId::SYSTEM { LayoutId::FIRST } else { node.router().layout() };
+    let is_slow = matches!(request, LeaderRequest::Reshard(..));
+    let attempt_wait = if is_slow { RESHARD_STEP_WAIT } else { LEADER_ATTEMPT_WAIT };
     // The leader answers a large proposal once it commits or loses its quorum, and the connection
     // fails if the leader does. Giving up sooner would only queue another copy on a slow link.
     let is_bulk = matches!(request, LeaderRequest::Propose(_) | LeaderRequest::Reserve(_))
@@ -56,7 +70,7 @@ async fn send_until(
                 Some(node.serve_leader(shard, layout, request.clone()).await)
             }
             Some(address) => {
-                let wait = node.timing().allow(LEADER_ATTEMPT_WAIT, REQUEST_ROUND_TRIPS);
+                let wait = node.timing().allow(attempt_wait, REQUEST_ROUND_TRIPS);
                 let left = until.saturating_duration_since(Instant::now()).min(wait);
                 let peer = node.opener().net(shard).peer(&address);
                 peer.leader(layout, request.clone(), if is_bulk { BULK_WRITE_WAIT } else { left })
@@ -69,7 +83,8 @@ async fn send_until(
             Some(LeaderReply::Unavailable) | None => {}
             Some(reply) => return Some(reply),
         }
-        if Instant::now() >= until || node.is_stopping() {
+        let is_outdated = request.needs_layout() && node.router().layout() > layout;
+        if Instant::now() >= until || node.is_stopping() || is_outdated {
             return None;
         }
         tokio::time::sleep(LEADER_RETRY).await;
@@ -102,7 +117,7 @@ pub fn local_replica(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, E
         replica.reader.failed().map_or(Ok(replica), failed)
     } else if let Some(reason) = node.waiting(shard) {
         failed(reason)
-    } else if shard.get() >= node.router().shards() {
+    } else if !node.has_group(shard) {
         Err(ErrorReply::NotFound { what: format!("shard {shard}") })
     } else {
         let map = node.map();

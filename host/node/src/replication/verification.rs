@@ -42,7 +42,7 @@ pub fn verification(
     shard: ShardId,
     index: LogIndex,
 ) -> Result<Verification, ErrorReply> {
-    if shard.get() >= node.router().shards() {
+    if !node.has_group(shard) {
         return Err(ErrorReply::NotFound { what: format!("shard {shard}") });
     }
     let verification = match node.replica(shard) {

@@ -305,7 +305,8 @@ impl BufferedState {
 
     fn overlay(&self) -> Result<OverlayView<'_>, HostError> {
         let db = Some(self.file()?);
-        Ok(OverlayView { batch: Some(&self.batch), memtables: &self.below, cache: None, db })
+        let owned = self.progress.header.ownership();
+        Ok(OverlayView { batch: Some(&self.batch), memtables: &self.below, cache: None, db, owned })
     }
 }
 
@@ -330,6 +331,15 @@ impl View for BufferedState {
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
         self.overlay()?.scan(range, reverse, visit)
+    }
+
+    fn scan_stored(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], Record) -> bool,
+    ) -> Result<(), HostError> {
+        self.overlay()?.scan_stored(range, reverse, visit)
     }
 
     fn components(&self) -> &dyn Components {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use aspen_core::ids::{ComponentHash, Name, Revision};
 use aspen_core::key::{Key, KeyRange};
+use aspen_core::state::Ownership;
 use aspen_core::view::{Alias, Components, HostError, Record, View};
 use bytes::Bytes;
 use rusqlite::Connection;
@@ -29,6 +30,8 @@ pub struct OverlayView<'a> {
     /// A connection with an open read transaction. If it is `None`, reads that need the state file
     /// fail.
     pub db: Option<&'a Connection>,
+    /// The keys that scans may visit, during a reshard.
+    pub owned: Option<Ownership>,
 }
 
 /// The deleted keys that a scan has passed since the last record.
@@ -135,6 +138,16 @@ impl View for OverlayView<'_> {
     }
 
     fn scan(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], Record) -> bool,
+    ) -> Result<(), HostError> {
+        let Some(owned) = self.owned else { return self.scan_stored(range, reverse, visit) };
+        self.scan_stored(range, reverse, &mut |key, record| !owned.has(key) || visit(key, record))
+    }
+
+    fn scan_stored(
         &self,
         range: &KeyRange,
         reverse: bool,
@@ -248,8 +261,13 @@ mod tests {
         let db = file(0..100);
         let mut memtables = Memtables::default();
         for head in 0..100 {
-            let view =
-                OverlayView { batch: None, memtables: &memtables, cache: None, db: Some(&db) };
+            let view = OverlayView {
+                batch: None,
+                memtables: &memtables,
+                cache: None,
+                db: Some(&db),
+                owned: None,
+            };
             assert_eq!(scan(&view, 0..100, false, 1), [head]);
             // Reading one of these rows again would fail.
             let damage = "UPDATE record SET version = 'x' WHERE key > x'05' AND key < ?";
@@ -272,7 +290,7 @@ mod tests {
             let mut readers = vec![(Memtables::default(), keys.clone()); 3];
             for (step, number, length, reverse) in steps {
                 let check = |batch, memtables, keys: &BTreeSet<u8>| {
-                    let view = OverlayView { batch, memtables, cache: None, db: Some(&db) };
+                    let view = OverlayView { batch, memtables, cache: None, db: Some(&db), owned: None };
                     let range = number / 2..number + length;
                     let mut expected = Vec::from_iter(keys.range(range.clone()).copied());
                     if reverse { expected.reverse() }

@@ -33,7 +33,7 @@ impl ChangeBatch {
     /// Appends a change set. The batch must not have been read yet.
     pub fn push(&mut self, set: &ChangeSet) {
         if self.encoded.is_empty() {
-            self.first = set.revision;
+            self.first = set.previous().next();
         }
         let is_next = set.revision == self.last.next();
         (self.last, self.latest) = (set.revision, self.latest.max(set.time));

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Guarantees that all change sets after a revision are returned in order with no gaps. Every
-//! revision has a change set, so gaps can be detected. A gap is an error unless it precedes the
+//! change set names its predecessor, so gaps can be detected. A gap is an error unless it precedes the
 //! retention horizon. Readers that are caught up read only from memory. Out of scope: key filtering
 //! and response size (`aspen-node`).
 
@@ -47,7 +47,7 @@ impl Reading<'_> {
         if set.revision <= self.through {
             return true;
         }
-        if set.revision != self.through.next() && !is_injected(Bug::LoseChanges) {
+        if set.previous() > self.through && !is_injected(Bug::LoseChanges) {
             return false;
         }
         self.is_done = !(self.visit)(set);
@@ -107,7 +107,7 @@ impl StateReader {
                 let status = &live.status;
                 (status.header.revision, status.change_log, live.changes.after(through))
             };
-            if !log.retention.is_on() || through < log.horizon {
+            if !(log.retention.is_on() || log.hold.is_some()) || through < log.horizon {
                 return Ok(Err(log));
             }
             if reading.is_done || through >= revision || (tail.is_none() && !may_block) {

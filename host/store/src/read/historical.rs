@@ -33,6 +33,8 @@ pub enum HistoryRefusal {
     /// This key's previous value was not retained, because too many values were replaced in the
     /// same revision.
     ValueNotKept(Key),
+    /// The keys were on other shards until this revision and time.
+    Resharded(Revision, Timestamp),
 }
 
 /// The records as they were before the changes that are being undone.
@@ -83,6 +85,12 @@ impl StateReader {
         is_wanted: &dyn Fn(&Key) -> bool,
         at: At,
     ) -> Result<Result<PinnedView, HistoryRefusal>, HostError> {
+        let (revision, time) = self.header().switched;
+        if matches!(at, At::Revision(it) if it < revision)
+            || matches!(at, At::Time(it) if it < time)
+        {
+            return Ok(Err(HistoryRefusal::Resharded(revision, time)));
+        }
         let found = match at {
             At::Revision(revision) => self.time_of(revision)?.map(|time| (revision, time)),
             At::Time(time) => self.revision_at(time)?.map(|revision| (revision, time)),

@@ -128,6 +128,11 @@ impl StateReader {
         self.shared.live.lock().status.header.clock
     }
 
+    /// Returns the header as of the latest batch.
+    pub fn header(&self) -> Header {
+        self.shared.live.lock().status.header
+    }
+
     /// Returns the shard layout as of the latest batch.
     pub fn router(&self) -> ShardRouter {
         self.shared.live.lock().status.header.router

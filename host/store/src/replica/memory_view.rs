@@ -32,6 +32,7 @@ impl MemoryView {
     /// Returns a view on which every read that needs the file fails.
     pub fn view(&self) -> OverlayView<'_> {
         let cache = Some((&self.cache, self.header.revision));
-        OverlayView { batch: None, memtables: &self.memtables, cache, db: None }
+        let owned = self.header.ownership();
+        OverlayView { batch: None, memtables: &self.memtables, cache, db: None, owned }
     }
 }

@@ -101,21 +101,22 @@ fn store_lease(
     let Some(image) = image else { return execute(db, "DELETE FROM lease WHERE id = ?1", [id]) };
     let [ttl_ms, due, owner] =
         [image.ttl_ms, image.due.get(), image.owner.get()].map(u64::cast_signed);
-    let sql = "INSERT OR REPLACE INTO lease VALUES (?1, ?2, ?3, ?4, ?5)";
-    execute(db, sql, (id, ttl_ms, due, image.is_private, owner))
+    let sql = "INSERT OR REPLACE INTO lease VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
+    execute(db, sql, (id, ttl_ms, due, image.is_private, owner, image.anchor.map(u64::cast_signed)))
 }
 
 fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
     let mut leases = Leases::default();
     let mut statement =
-        db.prepare("SELECT id, ttl_ms, due, is_private, owner FROM lease ORDER BY id")?;
+        db.prepare("SELECT id, ttl_ms, due, is_private, owner, anchor FROM lease ORDER BY id")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let lease = LeaseId::new(number(row, 0)?);
         let ttl_ms = number(row, 1)?;
         let due = Timestamp::new(number(row, 2)?);
         let owner = Owner::new(number(row, 4)?);
-        let image = LeaseImage { lease, ttl_ms, due, is_private: row.get(3)?, owner };
+        let anchor = row.get::<_, Option<i64>>(5)?.map(i64::cast_unsigned);
+        let image = LeaseImage { lease, ttl_ms, due, is_private: row.get(3)?, owner, anchor };
         leases.restore(image);
     }
     let sql = "SELECT key, lease FROM kv INDEXED BY kv_lease WHERE lease != 0 ORDER BY lease, key";

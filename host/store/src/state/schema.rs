@@ -26,7 +26,7 @@ use crate::types::StoredMembership;
 const APPLICATION_ID: i32 = 0x4153_504e;
 
 /// The schema's format version.
-const FORMAT: i32 = 2;
+const FORMAT: i32 = 3;
 
 /// Reads use the `record` view, which joins `kv` with the values in `large`.
 const TABLES: &str = "
@@ -39,7 +39,7 @@ const TABLES: &str = "
         version, create_revision, mod_revision, lease FROM kv;
     CREATE INDEX kv_lease ON kv (lease) WHERE lease != 0;
     CREATE TABLE lease (id INTEGER PRIMARY KEY, ttl_ms INTEGER NOT NULL, due INTEGER NOT NULL,
-        is_private INTEGER NOT NULL, owner INTEGER NOT NULL) STRICT;
+        is_private INTEGER NOT NULL, owner INTEGER NOT NULL, anchor INTEGER) STRICT;
     CREATE TABLE tombstone (key BLOB PRIMARY KEY, revision INTEGER NOT NULL) STRICT, WITHOUT ROWID;
     CREATE TABLE prepared (txn BLOB PRIMARY KEY, row BLOB NOT NULL) STRICT;
     CREATE TABLE decision (txn BLOB PRIMARY KEY, row BLOB NOT NULL) STRICT;

@@ -78,7 +78,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         6 => write().prop_map(Operation::Write),
         1 => key().prop_map(Operation::Get),
-        1 => ttl_ms().prop_map(|ttl_ms| Operation::Grant { ttl_ms }),
+        1 => ttl_ms().prop_map(|ttl_ms| Operation::Grant { ttl_ms, anchor: None }),
         1 => lease().prop_map(Operation::KeepAlive),
         1 => lease().prop_map(Operation::Revoke),
     ]

@@ -116,6 +116,9 @@ mod simulator {
         /// Inject only this fault; may be repeated
         #[arg(long)]
         fault: Vec<String>,
+        /// Whether the shard count changes during the run
+        #[arg(long)]
+        reshards: Option<bool>,
         /// Fraction of messages to drop; up to 0.05 also during the final checks
         #[arg(long)]
         loss: Option<f64>,
@@ -317,6 +320,7 @@ mod simulator {
             if let Some(name) = &self.scenario {
                 plan.set_scenario(named(name, &Scenario::ALL)?);
             }
+            plan.reshards = self.reshards.unwrap_or(plan.reshards);
             if !self.fault.is_empty() {
                 let named = |name: &String| named(name, &FaultKind::ALL);
                 plan.faults = self.fault.iter().map(named).collect::<Result<_, _>>()?;
@@ -341,6 +345,7 @@ mod simulator {
             self.bug.iter().for_each(|bug| add("--bug", bug));
             self.workload.iter().for_each(|workload| add("--workload", workload));
             self.fault.iter().for_each(|fault| add("--fault", fault));
+            self.reshards.iter().for_each(|it| add("--reshards", &it.to_string()));
             self.scenario.iter().for_each(|scenario| add("--scenario", scenario));
             self.round_trip.iter().for_each(|ms| add("--round-trip", &ms.to_string()));
             self.far_node.iter().for_each(|node| add("--far-node", &node.to_string()));

@@ -8,6 +8,7 @@ use aspen_node::HeldResources;
 use madsim::time::{sleep, timeout};
 
 use crate::sim::cluster::SimCluster;
+use crate::sim::running_nodes::groups;
 
 /// Timeout for leases to expire. It exceeds the TTL of any lease that a workload leaves behind,
 /// allowing for clock jumps.
@@ -46,7 +47,7 @@ pub async fn sessions(cluster: &SimCluster) {
 async fn held(cluster: &SimCluster) -> BTreeMap<(ShardId, u64), HeldResources> {
     let mut all = BTreeMap::new();
     for node in cluster.nodes() {
-        for shard in node.router().all() {
+        for shard in groups(&node) {
             if let Some(held) = node.held(shard).await {
                 all.insert((shard, node.id().get()), held);
             }

@@ -1,6 +1,8 @@
 //! Clients whose history is checked for strict serializability.
 
-use crate::history::{self, Recorder, check};
+use aspen_client::Client;
+
+use crate::history::{self, History, Recorder, check};
 use crate::sim::site::{RunningWorkload, Site};
 
 /// The process number under which the final check is recorded in the history.
@@ -47,12 +49,13 @@ pub fn start(site: &Site<'_>, kind: Kind) -> RunningWorkload {
         })
     });
     let (clients, trace) = (clients.collect(), site.trace.clone());
-    let check = move |client| -> aspen_net::BoxFuture<()> {
+    let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
+            let reshards = client.layouts().iter().skip(1).map(|it| it.router.shards()).collect();
             let workload =
                 history::Workload::on(kind.prefix(), client, recorder.clone(), CHECKER, seed);
             workload.read_all().await;
-            let history = recorder.history();
+            let history = History { reshards, ..recorder.history() };
             let report = check(&history);
             trace.event(format_args!("{kind:?}: {report}"));
             assert!(report.is_good(), "serializability: {report}");

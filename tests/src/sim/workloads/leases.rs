@@ -104,7 +104,8 @@ async fn attach(client: &Client, key: &str, lease: Lease) -> Option<Timestamp> {
 async fn stray(worker: &Worker, key: &str, lease: Lease) {
     let stray = format!("{{stray}}{key}");
     let Ok(home) = worker.client.leases().grant(&stray, millis(1_000)).await else { return };
-    if home.shard != lease.shard {
+    // A reshard may bring the two shards together.
+    if home.shard != lease.shard && !worker.reshards {
         let attached = worker.client.put_expiring(&stray, "lost", lease.into()).await;
         assert!(attached.is_err(), "leases: {} has a key of shard {}", lease.id, home.shard);
     }

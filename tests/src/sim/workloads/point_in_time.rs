@@ -55,7 +55,9 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let check = |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
             let sets = retry_until_ok(|| everything(&client)).await;
-            for set in sets.iter().step_by(50) {
+            // Historical reads do not reach back beyond a reshard.
+            let since = client.layouts().last().map(|layout| layout.time);
+            for set in sets.iter().filter(|set| Some(set.time) >= since).step_by(50) {
                 retry_until_ok(|| scan(&client, set.time, &notes)).await;
             }
             notes.lock().check(&sets);

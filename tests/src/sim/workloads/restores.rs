@@ -7,6 +7,7 @@
 //! or none at all.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use aspen_backup::{
     self as backup, BackupError, Files, FollowOptions, Keys, RecordsHash, Restorable,
 };
 use aspen_client::{
-    Client, FirstRun, Item, KeyRange, Lease, LeaseId, ReadAt, ScanOptions, Timestamp, ttl,
+    Change, Client, Error, FirstRun, Item, Key, KeyRange, Lease, LeaseId, ScanOptions, Timestamp,
+    Value, Version, WatchFrom, WatchOptions, ttl,
 };
 use aspen_core::state::QuotaLimit;
 use bytes::Bytes;
@@ -168,15 +170,21 @@ async fn check(client: Client, files: Files) {
         let (first, last) = ranges[rand::random_range(0..ranges.len())];
         Timestamp::new(rand::random_range(first.get()..=last.get()))
     };
+    // The cluster has no hash of its records from before a reshard.
+    let since = client.layouts().last().map(|layout| layout.time);
+    let has_hash = |time: &Timestamp| {
+        Some(*time) >= since && !Restorable::find(&files, Some(*time)).unwrap().spans_reshard()
+    };
     let mut hashes = vec![];
-    for time in (0..POINTS_IN_TIME).map(|_| point()) {
+    for time in (0..POINTS_IN_TIME).map(|_| point()).filter(has_hash) {
         let expected = retry_until_ok(|| RecordsHash::of_cluster(&client, Some(time), drop)).await;
         assert_eq!(hash(&files, time).unwrap(), expected, "backup: wrong records as of {time}");
         hashes.push((time, expected));
     }
     let shards = client.router().shards();
-    let (time, expected) = hashes[0];
-    assert_eq!(restore(&client, &files, time, shards).await, expected, "restore: hash mismatch");
+    let (time, expected) = hashes.first().map_or((point(), None), |it| (it.0, Some(it.1)));
+    let restored = restore(&client, &files, time, shards).await;
+    assert!(expected.is_none_or(|expected| restored == expected), "restore: hash mismatch");
     restore(&client, &files, point(), shards % 3 + 1).await;
 
     if lose_a_segment(&files.directory().join("changes")) {
@@ -184,7 +192,7 @@ async fn check(client: Client, files: Files) {
     }
     for (time, expected) in hashes {
         match hash(&files, time) {
-            Err(BackupError::NoRestorePoint { .. }) => {}
+            Err(BackupError::NoRestorePoint { .. } | BackupError::Resharded) => {}
             found => assert_eq!(found.unwrap(), expected, "restore: a gap was ignored"),
         }
     }
@@ -203,20 +211,36 @@ async fn restore(client: &Client, files: &Files, time: Timestamp, shards: u16) -
     let point = Restorable::find(files, Some(time)).unwrap();
     let hash = point.restore(store.node(), true, drop).await.unwrap();
     sleep(Duration::from_secs(2)).await;
-    let saved = async |client: &Client, at: Option<ReadAt>| {
-        let options = ScanOptions::default().at(at.unwrap_or_default());
-        let items = retry_until_ok(|| client.scan_all(KeyRange::prefix("saved/"), options)).await;
-        let kept = |Item { key, record }| {
-            (key, record.value, record.version, record.lease != LeaseId::NONE)
-        };
-        items.into_iter().map(kept).collect::<Vec<_>>()
-    };
-    let (found, expected) =
-        (saved(&store.client(), None).await, saved(client, Some(ReadAt::Time(time))).await);
+    let restored = store.client();
+    let scan = || restored.scan_all(KeyRange::prefix("saved/"), ScanOptions::default());
+    let kept =
+        |Item { key, record }| (key, (record.value, record.version, record.lease != LeaseId::NONE));
+    let found = Saved::from_iter(retry_until_ok(scan).await.into_iter().map(kept));
+    let expected = retry_until_ok(|| saved_at(client, time)).await;
     assert_eq!(found, expected, "restore: wrong keys on {shards} shards");
     compare_catalog(&store.client()).await;
     store.close().await;
     hash
+}
+
+/// The value and the version of each key, and whether it has a lease.
+type Saved = BTreeMap<Key, (Value, Version, bool)>;
+
+/// Computes the keys at a point in time from their changes, which span all reshards.
+async fn saved_at(client: &Client, time: Timestamp) -> Result<Saved, Error> {
+    let options = WatchOptions::default().from(WatchFrom::Start);
+    let mut watch = client.watch(KeyRange::prefix("saved/"), options).await?;
+    let watermark = client.watermark(KeyRange::prefix("saved/")).await?;
+    let mut saved = Saved::new();
+    while let Some(set) = watch.recv_until(&watermark).await? {
+        for Change { key, after, .. } in set.changes.into_iter().filter(|_| set.time <= time) {
+            let before = saved.remove(&key);
+            let Some(after) = after else { continue };
+            let value = after.value.or(before.map(|it| it.0)).expect("an unchanged value exists");
+            saved.insert(key, (value, after.version, after.lease != LeaseId::NONE));
+        }
+    }
+    Ok(saved)
 }
 
 /// Deletes a random segment. Returns true if it was neither the first nor the last.

@@ -72,10 +72,17 @@ impl RecoverySource {
         RecoverySource { identity, log, states, _lock: None }
     }
 
+    /// Returns the number of data shards that this node knows to have had a Raft group.
+    pub(super) fn groups(&self) -> u16 {
+        let logged = self.log.shards().into_iter().filter(|it| *it != ShardId::SYSTEM);
+        let logged = logged.filter(|shard| self.log.shard(*shard).last().is_some());
+        logged.map(|shard| shard.get() + 1).fold(self.identity.shards, u16::max)
+    }
+
     /// Returns the end of each shard's log.
     pub async fn log_ends(&self) -> Result<Vec<LogEnd>, NodeError> {
         let mut ends = vec![];
-        for shard in (0..self.identity.shards).map(ShardId::new) {
+        for shard in (0..self.groups()).map(ShardId::new) {
             let mut log = self.log.shard(shard);
             let mut time = None;
             let last = log.last().map(|last| (last.leader_id.term, last.index));
@@ -90,7 +97,7 @@ impl RecoverySource {
         Ok(ends)
     }
 
-    /// Returns the id and the router of the cluster to which all sources belong.
+    /// Returns the id and the first layout of the cluster to which all sources belong.
     pub(super) fn cluster_of(all: &[RecoverySource]) -> Result<(u128, ShardRouter), NodeError> {
         let first = all.first().context(SourcesSnafu { reason: "no directory was specified" })?;
         for (at, source) in all.iter().enumerate() {

@@ -21,6 +21,7 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::{Command, Entry};
 use aspen_core::function::Functions;
 use aspen_core::ids::{Caller, ShardId, Timestamp, TxnId};
+use aspen_core::state::Header;
 use aspen_core::two_phase::{Decide, Decision, Finish, Locks};
 
 use crate::offline::recovery::RecoveredShard;
@@ -109,26 +110,25 @@ pub(super) async fn resolve(
         }
         let known = known.filter(|_| !is_injected(Bug::AbortOnRecovery));
         let finish = known.unwrap_or_else(|| Decision::Abort.finish(txn, shard, prepare_id));
-        let stamp = shards[at].time;
-        let command = Command::Finish(finish);
-        let seed = Default::default();
-        let caller = Caller::LOCAL;
-        let request = None;
-        let layout = shards[at].state.header().router.layout();
-        let entry = Entry {
-            stamp,
-            seed,
-            caller,
-            tenant: None,
-            claim: None,
-            request,
-            command,
-            layout,
-            quantum: None,
-        };
+        let entry = entry(shards[at].state.header(), Command::Finish(finish));
         shards[at].state.apply_own(functions, &entry)?;
     }
     Ok(evidence.doubts.into_iter().collect())
+}
+
+/// Returns an entry that does not advance the time of the shard with this header.
+pub fn entry(header: Header, command: Command) -> Entry {
+    Entry {
+        stamp: header.clock,
+        seed: 0,
+        caller: Caller::LOCAL,
+        tenant: None,
+        claim: None,
+        request: None,
+        command,
+        layout: header.router.layout(),
+        quantum: None,
+    }
 }
 
 impl Evidence {

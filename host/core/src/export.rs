@@ -1,0 +1,196 @@
+//! Reads what a source sends to its targets during a reshard.
+//!
+//! A source sends the current record of each key that its scan visits, and of each key in its
+//! change log since the job began. Guarantees that every export is bounded in size. Out of scope:
+//! applying it (`apply/import.rs`), and sending it (`aspen-node`).
+
+use std::collections::BTreeMap;
+
+use crate::codec::encoded_len;
+use crate::entry::{Aliases, Import, SentPage, Settings};
+use crate::ids::{LeaseId, ShardId};
+use crate::key::{Key, KeyRange};
+use crate::limits::{RESHARD_PAGE_BYTES, RESHARD_PAGE_KEYS};
+use crate::placement::{LayoutChange, tag_hash};
+use crate::state::{Header, LeaseImage, Leases, Resharding, Resident};
+use crate::view::{Alias, HostError, Record, View};
+
+/// The records that each target needs.
+#[derive(Debug, Default)]
+pub struct Export(pub BTreeMap<ShardId, Import>);
+
+/// The wanted records among the next keys after the cursor.
+pub(crate) struct ExportPage {
+    pub records: Vec<(Key, Record)>,
+    pub page: SentPage,
+}
+
+impl ExportPage {
+    pub fn read(view: &dyn View, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Self, HostError> {
+        let range = KeyRange { start: Resharding::cursor(view)?, ..KeyRange::backed_up() };
+        let mut records = vec![];
+        let mut page = SentPage { next: None, keys: 0 };
+        let mut bytes = 0;
+        view.scan_stored(&range, false, &mut |key, record| {
+            if page.keys as usize >= RESHARD_PAGE_KEYS || bytes >= RESHARD_PAGE_BYTES {
+                page.next = Some(key.to_vec().into());
+                return false;
+            }
+            page.keys += 1;
+            bytes += key.len() + record.value.as_bytes().len();
+            if is_wanted(key) {
+                records.extend(Key::new(key).map(|key| (key, record)));
+            }
+            true
+        })?;
+        Ok(Self { records, page })
+    }
+}
+
+impl Export {
+    /// Reads the next page of the source's scan.
+    pub fn of_page(
+        view: &dyn View,
+        header: &Header,
+        change: &LayoutChange,
+    ) -> Result<(Self, SentPage), HostError> {
+        let moves = |key: &[u8]| !change.copies(header.reshard.shard, key).is_empty();
+        let ExportPage { records, page } = ExportPage::read(view, moves)?;
+        let mut export = Self::default();
+        records.into_iter().for_each(|(key, it)| export.add(header, change, &key, Some(it)));
+        Ok((export, page))
+    }
+
+    /// Reads the first of `keys`, up to a page. Also returns how many that is.
+    pub fn of_keys(
+        view: &dyn View,
+        header: &Header,
+        change: &LayoutChange,
+        keys: &[Key],
+    ) -> Result<(Self, usize), HostError> {
+        let mut export = Self::default();
+        let mut bytes = 0;
+        let mut count = 0;
+        while let Some(key) = keys.get(count).filter(|_| bytes < RESHARD_PAGE_BYTES) {
+            let record = view.get(key)?;
+            bytes +=
+                key.as_bytes().len() + record.as_ref().map_or(0, |it| it.value.as_bytes().len());
+            export.add(header, change, key, record);
+            count += 1;
+        }
+        Ok((export, count))
+    }
+
+    fn add(&mut self, header: &Header, change: &LayoutChange, key: &Key, record: Option<Record>) {
+        let source = header.reshard.shard;
+        for (target, copy) in change.copies(source, key.as_bytes()) {
+            let new = || Import { source, as_of: header.revision, ..Import::default() };
+            // A lease has one shard, so it cannot cover a key that is on all of them.
+            let lease = |it: &Record| if copy == *key { it.lease } else { LeaseId::NONE };
+            let record = record.as_ref().map(|it| Record { lease: lease(it), ..it.clone() });
+            self.0.entry(target).or_insert_with(new).records.push((copy, record));
+        }
+    }
+
+    /// True if a record has a TTL, so that [`Self::add_leases`] is needed.
+    pub fn has_ttls(&self) -> bool {
+        self.0.values().any(|import| private_leases(&import.records).next().is_some())
+    }
+
+    /// Adds the leases that implement the records' TTLs.
+    pub fn add_leases(&mut self, leases: &Leases) {
+        for import in self.0.values_mut() {
+            let images = private_leases(&import.records).filter_map(|lease| leases.get(lease));
+            import.leases = images.copied().collect();
+            import.leases.sort_by_key(|image| image.lease);
+        }
+    }
+}
+
+fn private_leases(records: &[(Key, Option<Record>)]) -> impl Iterator<Item = LeaseId> {
+    let leases = records.iter().filter_map(|(_, record)| Some(record.as_ref()?.lease));
+    leases.filter(|lease| *lease != LeaseId::NONE && lease.shard().is_none())
+}
+
+/// Returns the shard of a lease under the new layout, or `None` if its keys go to different shards.
+/// A lease without keys follows the key for which it was granted.
+pub fn lease_target(
+    leases: &Leases,
+    change: &LayoutChange,
+    source: ShardId,
+    lease: LeaseId,
+) -> Option<ShardId> {
+    let mut shards = leases.keys(lease).map(|key| change.to.shard(key.as_bytes()));
+    let Some(first) = shards.next() else {
+        let stays = if change.to.has(source) { source } else { ShardId::new(0) };
+        let anchor =
+            leases.get(lease)?.anchor.filter(|it| change.from.shard_of_hash(*it) == source);
+        return Some(anchor.map_or(stays, |anchor| change.to.shard_of_hash(anchor)));
+    };
+    shards.all(|shard| shard == first).then_some(first)
+}
+
+/// Returns a lease whose keys would go to different shards, which prevents the switch.
+pub fn split_lease(leases: &Leases, change: &LayoutChange, source: ShardId) -> Option<LeaseId> {
+    let mut shared = leases.shared().map(|image| image.lease);
+    shared.find(|lease| lease_target(leases, change, source, *lease).is_none())
+}
+
+/// Returns the settings to send to each target. Leases are included only under the seal, because
+/// renewals are not in the change log.
+pub fn settings(
+    resident: &Resident,
+    header: &Header,
+    change: &LayoutChange,
+) -> Vec<(ShardId, Settings)> {
+    let source = header.reshard.shard;
+    let sealed_by = header.sealed_by();
+    let timers_paused = header.timers_paused && sealed_by.is_some();
+    let new = || Settings { sealed_by, timers_paused, ..Settings::default() };
+    let mut all = BTreeMap::new();
+    for target in change.shards().filter(|it| timers_paused && change.is_target(*it)) {
+        all.insert(target, new());
+    }
+    for target in change.new_shards().filter(|_| source == ShardId::new(0)) {
+        let defaults = (header.profile, resident.change_log.status().retention);
+        all.entry(target).or_insert_with(new).defaults = Some(defaults);
+    }
+    for quota in resident.quotas.iter() {
+        for target in change.range_targets(source, &quota.prefix.prefix_range()) {
+            all.entry(target).or_insert_with(new).quotas.push((quota.prefix.clone(), quota.limit));
+        }
+    }
+    let mut pages = vec![];
+    let leases = &resident.leases;
+    for image in leases.shared().filter(|_| sealed_by.is_some()) {
+        let target = lease_target(leases, change, source, image.lease);
+        let Some(target) = target.filter(|target| *target != source) else { continue };
+        let first = leases.keys(image.lease).next();
+        let anchor = first.map(|key| tag_hash(key.as_bytes())).or(image.anchor);
+        let page = all.entry(target).or_insert_with(new);
+        page.leases.push(LeaseImage { anchor, ..*image });
+        if page.leases.len() >= RESHARD_PAGE_KEYS {
+            pages.push((target, std::mem::replace(page, new())));
+        }
+    }
+    pages.into_iter().chain(all).collect()
+}
+
+/// Returns the aliases of shard 0, in pages that together cover all names.
+pub fn aliases(view: &dyn View, header: &Header) -> Result<Vec<Aliases>, HostError> {
+    let sealed_by = header.sealed_by();
+    let mut pages = vec![];
+    let mut page = Aliases { sealed_by, ..Aliases::default() };
+    let mut bytes = 0;
+    for (name, alias) in view.components().aliases()? {
+        bytes += encoded_len(&*alias);
+        page.aliases.push((name.clone(), Alias::clone(&alias)));
+        if bytes >= RESHARD_PAGE_BYTES {
+            let next = Aliases { sealed_by, after: Some(name.clone()), ..Aliases::default() };
+            pages.push(Aliases { through: Some(name), ..std::mem::replace(&mut page, next) });
+            bytes = 0;
+        }
+    }
+    pages.push(page);
+    Ok(pages)
+}

@@ -1,0 +1,265 @@
+//! A shard's side of a reshard: sends its state to the targets, and votes on the switch.
+//!
+//! Guarantees that progress is recorded only after the targets have stored what it covers. All of
+//! it is replicated, so any leader can continue, and two that overlap do no harm. Out of scope:
+//! what to send (`aspen_core::export`), and when (`driver.rs`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use aspen_core::bug::{Bug, is_injected};
+use aspen_core::change::ChangeSet;
+use aspen_core::entry::{Aliases, Command, Outcome, ReshardStep, SentPage, UploadPart};
+use aspen_core::export::{self, Export};
+use aspen_core::ids::{ComponentHash, Revision, ShardId};
+use aspen_core::key::Key;
+use aspen_core::limits::{COMPONENTS_MAX, UPLOAD_PART_BYTES_MAX};
+use aspen_core::placement::LayoutChange;
+use aspen_core::state::Header;
+use aspen_core::view::HostError;
+use aspen_protocol::request::Resharding;
+use aspen_protocol::{ErrorReply, ReshardStatus};
+use futures::future::try_join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::limits::{CHANGES_READ_BYTES, POLL_INTERVAL, RESHARD_STEP_WAIT};
+use crate::peer::{ReshardError, ReshardReply, ReshardRequest};
+use crate::replica::{Replica, failed};
+use crate::replication::{LocalNode, synced_leader};
+use crate::reshard::step::{propose, propose_for_component, send, unresponsive};
+
+/// One request of the driver.
+struct Source<'a> {
+    node: &'a LocalNode,
+    replica: &'a Replica,
+    change: LayoutChange,
+}
+
+/// Serves the driver's request on a shard's leader.
+pub async fn serve(
+    node: &LocalNode,
+    replica: &Replica,
+    change: LayoutChange,
+    request: ReshardRequest,
+) -> Result<ReshardReply, ReshardError> {
+    let source = Source { node, replica, change };
+    // A new leader may not have applied the driver's last step.
+    replica.confirm_and_apply().await.map_err(|_| unresponsive(replica.id))?;
+    match request {
+        ReshardRequest::Copy { scans } => source.copy(scans).await,
+        ReshardRequest::Prepare => source.send_settings(None).await.map(|_| ReshardReply::Prepared),
+        ReshardRequest::Vote { attempt } => source.vote(attempt).await,
+    }
+}
+
+/// Reports a shard's size and its progress.
+pub async fn status(
+    node: &LocalNode,
+    Resharding { shard, plan }: Resharding,
+) -> Result<ReshardStatus, ErrorReply> {
+    let replica = synced_leader(node, shard).await?;
+    let bytes = replica.reader.used_bytes();
+    let status = replica.reader.inspect(move |_, resident, header| {
+        let leases = &resident.leases;
+        Ok(ReshardStatus {
+            keys: header.keys,
+            bytes: bytes.saturating_sub(resident.change_log.status().bytes),
+            leases: leases.len() as u64,
+            split_lease: plan.and_then(|change| export::split_lease(leases, &change, shard)),
+            progress: header.reshard,
+        })
+    });
+    status.await.map_err(failed)
+}
+
+impl Source<'_> {
+    /// Returns the shard's header, if it takes part in this job.
+    fn header(&self) -> Result<Header, ReshardError> {
+        let header = self.replica.reader.header();
+        let is_current = header.reshard.to == self.change.to && header.reshard.is_undecided();
+        if is_current { Ok(header) } else { Err(ReshardError::Outdated) }
+    }
+
+    fn failed(&self) -> impl Fn(HostError) -> ReshardError + use<> {
+        let shard = self.replica.id;
+        move |_| unresponsive(shard)
+    }
+
+    fn hold(&self) -> Result<Revision, ReshardError> {
+        self.replica.reader.status().change_log.hold.ok_or(ReshardError::Outdated)
+    }
+
+    /// Sends the next changes, and then the next page of keys if it has caught up.
+    async fn copy(&self, scans: bool) -> Result<ReshardReply, ReshardError> {
+        let before = self.header()?;
+        let after = self.hold()?;
+        let through = self.send_changes(after).await?;
+        let is_behind = through < before.revision;
+        let mut page = None;
+        if scans && !is_behind && !before.reshard.is_scanned {
+            page = Some(self.send_page().await?);
+        }
+        let is_scanned = page.as_ref().map_or(before.reshard.is_scanned, |it| it.next.is_none());
+        let is_busy = through > after;
+        if is_busy || page.is_some() {
+            let sent = ReshardStep::Sent { through, page };
+            propose(self.node, self.change, self.replica.id, sent).await?;
+        }
+        Ok(ReshardReply::Copied { is_scanned, is_behind, is_busy })
+    }
+
+    async fn send_page(&self) -> Result<SentPage, ReshardError> {
+        let change = self.change;
+        let read = self.replica.reader.offload(move |reader| {
+            reader.read(|view, header| Export::of_page(view, &header, &change))
+        });
+        let (export, page) = read.await.map_err(self.failed())?;
+        self.send_records(export).await.map(|()| page)
+    }
+
+    /// Sends the keys that changed after a revision. Returns the last revision that this covers.
+    async fn send_changes(&self, after: Revision) -> Result<Revision, ReshardError> {
+        let Self { replica, change, .. } = *self;
+        let shard = replica.id;
+        let mut bytes = 0;
+        let collect = move |keys: &mut BTreeSet<Key>, set: &ChangeSet| {
+            let has_capacity = bytes <= CHANGES_READ_BYTES && set.layout().is_none();
+            bytes += set.bytes();
+            let changed = set.changes.iter().map(|it| &it.key).filter(|_| has_capacity);
+            keys.extend(
+                changed.filter(|it| !change.copies(shard, it.as_bytes()).is_empty()).cloned(),
+            );
+            has_capacity
+        };
+        let found = replica.reader.fold_changes(after, BTreeSet::new(), collect).await;
+        let Ok((keys, read)) = found.map_err(self.failed())? else {
+            let reason = format!("the change log of {shard} was discarded: reshard again");
+            let is_lost = self.hold()? == after;
+            return Err(if is_lost {
+                ReshardError::Impossible(reason)
+            } else {
+                ReshardError::Outdated
+            });
+        };
+        let keys: Arc<[Key]> = keys.into_iter().collect();
+        let mut sent = 0;
+        while sent < keys.len() && !is_injected(Bug::SkipChanges) {
+            let keys = keys.clone();
+            let read = replica.reader.offload(move |reader| {
+                reader.read(|view, header| Export::of_keys(view, &header, &change, &keys[sent..]))
+            });
+            let (export, count) = read.await.map_err(self.failed())?;
+            self.send_records(export).await?;
+            sent += count;
+        }
+        Ok(read.through)
+    }
+
+    async fn send_records(&self, mut export: Export) -> Result<(), ReshardError> {
+        if export.has_ttls() {
+            let add = self.replica.reader.inspect(move |_, resident, _| {
+                export.add_leases(&resident.leases);
+                Ok(export)
+            });
+            export = add.await.map_err(self.failed())?;
+        }
+        let imports = export.0.into_iter().map(|(target, import)| {
+            propose(self.node, self.change, target, ReshardStep::Import(import))
+        });
+        try_join_all(imports).await.map(drop)
+    }
+
+    /// Sends the state that is not in the change log. Returns true if this shard and those targets
+    /// have counted their quotas.
+    async fn send_settings(&self, sealed_by: Option<u32>) -> Result<bool, ReshardError> {
+        let Self { node, replica, change } = *self;
+        let shard = replica.id;
+        let read = replica.reader.inspect(move |view, resident, header| {
+            let is_counted = resident.quotas.first_uncounted_next().is_none();
+            if !change.is_source(shard) {
+                return Ok((header, None, is_counted, vec![], vec![]));
+            }
+            let split = export::split_lease(&resident.leases, &change, shard);
+            let settings = export::settings(resident, &header, &change);
+            let is_first = shard == ShardId::new(0);
+            let aliases = if is_first { export::aliases(view, &header)? } else { vec![] };
+            Ok((header, split, is_counted, settings, aliases))
+        });
+        let (header, split, is_counted, settings, aliases) = read.await.map_err(self.failed())?;
+        if header.sealed_by() != sealed_by || header.reshard.to != change.to {
+            return Err(ReshardError::Outdated);
+        }
+        if let Some(lease) = split {
+            return Err(ReshardError::Blocked(ReshardStatus::split_lease_message(lease)));
+        }
+        let settings = settings
+            .into_iter()
+            .map(|(target, it)| propose(node, change, target, ReshardStep::Settings(it)));
+        let aliases = change.new_shards().map(|target| self.send_aliases(target, &aliases));
+        let (counted, _) = futures::try_join!(try_join_all(settings), try_join_all(aliases))?;
+        Ok(is_counted && !counted.contains(&false))
+    }
+
+    async fn send_aliases(&self, target: ShardId, pages: &[Aliases]) -> Result<(), ReshardError> {
+        let mut uploads = 0..COMPONENTS_MAX;
+        for page in pages {
+            let step = || ReshardStep::Aliases(page.clone());
+            while let (_, Some(missing)) =
+                propose_for_component(self.node, self.change, target, step()).await?
+            {
+                uploads.next().ok_or(ReshardError::Outdated)?;
+                self.upload(target, missing).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the parts of a component that the target does not have yet.
+    async fn upload(&self, target: ShardId, component: ComponentHash) -> Result<(), ReshardError> {
+        let read =
+            self.replica.reader.fetch(move |view, _| view.components().component(&component));
+        let whole = read.await.map_err(self.failed())?.ok_or(ReshardError::Outdated)?;
+        let total = whole.len() as u64;
+        let mut offset = 0;
+        while offset < total {
+            let start = offset as usize;
+            let bytes = whole.slice(start..whole.len().min(start + UPLOAD_PART_BYTES_MAX));
+            let part = Command::UploadPart(UploadPart { component, total, offset, bytes });
+            offset = match send(self.node, target, part).await? {
+                Outcome::PartStored { bytes } if bytes > offset => bytes,
+                _ => return Err(ReshardError::Outdated),
+            };
+        }
+        Ok(())
+    }
+
+    /// Waits until the sealed state is final, and sends what the targets lack of it.
+    async fn vote(&self, attempt: u32) -> Result<ReshardReply, ReshardError> {
+        let until = Instant::now() + RESHARD_STEP_WAIT;
+        let has_prepares =
+            || self.replica.reader.locks().all_prepared().any(|it| it.1.is_prepared());
+        while has_prepares() && !is_injected(Bug::SwitchWithPrepares) {
+            if Instant::now() >= until || self.header()?.sealed_by() != Some(attempt) {
+                return Err(ReshardError::Outdated);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        let Header { revision, clock, reshard, .. } = self.header()?;
+        let changes = async {
+            if !self.change.is_source(self.replica.id) {
+                return Ok(());
+            }
+            let mut through = self.hold()?;
+            while through < revision {
+                let next = self.send_changes(through).await?;
+                through = Some(next).filter(|it| *it > through).ok_or(ReshardError::Outdated)?;
+            }
+            Ok(())
+        };
+        let ((), is_counted) = futures::try_join!(changes, self.send_settings(Some(attempt)))?;
+        if !is_counted || !reshard.is_scanned {
+            return Err(ReshardError::Outdated);
+        }
+        Ok(ReshardReply::Voted { revision, time: clock })
+    }
+}

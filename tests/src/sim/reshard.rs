@@ -1,0 +1,80 @@
+//! Changes the shard count again and again, beside the workloads and the other faults.
+//!
+//! Guarantees that every job ends once the faults are healed, and that no hidden record is left.
+//! Out of scope: the clients' guarantees, which the workloads check as they do without a reshard.
+
+use std::time::Duration;
+
+use aspen_client::{Client, KeyRange, ScanOptions};
+use aspen_core::placement::{Reshard, ReshardPhase};
+use aspen_protocol::ClusterInfo;
+use madsim::time::{Instant, sleep, timeout};
+
+use super::cluster::SimCluster;
+use super::fault_kind::FaultKind;
+use super::join::until_settled;
+use super::operator::pause;
+use super::site::{Site, retry_until_ok};
+
+/// The most shards that a job asks for. Each Raft group costs simulation time.
+const SHARDS_MAX: u16 = 5;
+
+/// How long the operator waits for a response.
+const REQUEST_WAIT: Duration = Duration::from_secs(2);
+
+/// Starts jobs until the clients stop, and cancels some of them.
+pub async fn reshard_repeatedly(site: &Site<'_>, client: &Client) {
+    let Site { cluster, trace, until, .. } = site;
+    loop {
+        pause(1_000).await;
+        if Instant::now() >= *until {
+            return;
+        }
+        let shards = rand::random_range(1..=SHARDS_MAX);
+        // The request is refused while a node is down or another job runs.
+        let started = timeout(REQUEST_WAIT, client.admin().reshard(shards)).await;
+        if !started.is_ok_and(|plan| plan.is_ok_and(|plan| !plan.nodes.is_empty())) {
+            continue;
+        }
+        trace.fault(FaultKind::Reshard);
+        trace.event(format_args!("FAULT Reshard to {shards}"));
+        if rand::random_bool(0.2) {
+            pause(1_500).await;
+            let canceled = timeout(REQUEST_WAIT, client.admin().cancel_reshard()).await;
+            trace.event(format_args!("  cancel: {canceled:?}"));
+        }
+        while running(cluster).is_some() && Instant::now() < *until {
+            sleep(Duration::from_millis(50)).await;
+        }
+        cluster.map().placement.reshard.iter().for_each(|job| trace.event(format_args!("  {job}")));
+    }
+}
+
+fn running(cluster: &SimCluster) -> Option<Reshard> {
+    cluster.map().placement.reshard.clone().filter(Reshard::is_running)
+}
+
+/// Waits until the last job has ended, and returns the number of shards.
+///
+/// # Panics
+/// Panics if the job does not end, or has canceled itself although it was possible.
+pub async fn await_end(client: &Client) -> u16 {
+    let is_over = |info: &ClusterInfo| !info.placement.reshard.iter().any(Reshard::is_running);
+    let info = until_settled("a reshard that has not ended", client, is_over).await;
+    let canceled = info.placement.reshard.iter().filter(|job| job.phase == ReshardPhase::Canceled);
+    for problem in canceled.filter_map(|job| job.problem.as_ref()) {
+        assert!(problem.contains("schema change"), "reshard: the job gave up: {problem}");
+    }
+    info.shards
+}
+
+/// Checks that the replicas store exactly the keys that a scan returns.
+///
+/// # Panics
+/// Panics if a key is stored twice, or on a shard that does not own it.
+pub async fn nothing_is_hidden(cluster: &SimCluster, client: &Client) {
+    let scan = || client.scan_all(KeyRange::all(), ScanOptions::default());
+    let visible = retry_until_ok(scan).await.len() as u64;
+    let stored = cluster.stored_keys();
+    assert_eq!(stored, visible, "reshard: the shards store other keys than a scan returns");
+}
