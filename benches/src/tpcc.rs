@@ -4,6 +4,7 @@
 //! and the inputs follow clauses 2 and 5.2.3 of the specification. There are no think times.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -13,7 +14,8 @@ pub const TPCC_OPTIONS: &str = "
 for tpcc:
   --warehouses   number of warehouses [default: 4]
   --percent      share of the customers and items that were loaded [default: 100]
-  --mix          standard, local (no remote transactions) or stock-level [default: local]";
+  --mix          standard, local (no remote transactions) or stock-level [default: local]
+  --stop-file    stop once this file exists, and print the transactions and the latency per second";
 
 const SYLLABLES: [&str; 10] =
     ["BAR", "OUGHT", "ABLE", "PRI", "PRES", "ESE", "ANTI", "CALLY", "ATION", "EING"];
@@ -66,6 +68,8 @@ pub struct Terminal {
     warehouses: u32,
     percent: u32,
     mix: String,
+    /// The file that ends a run with a timeline, or empty.
+    stop_file: PathBuf,
     home: u32,
     counter: u64,
 }
@@ -75,6 +79,10 @@ struct Results {
     /// For each function: its commits during the whole run, and its measured latencies.
     functions: BTreeMap<&'static str, (u64, Histogram)>,
     measured: u64,
+    /// For each second after the warm-up: the transactions that ended, and their longest latency in
+    /// milliseconds.
+    timeline: Vec<[u64; 2]>,
+    is_stopped: bool,
 }
 
 impl Terminal {
@@ -85,6 +93,7 @@ impl Terminal {
             warehouses: arguments.take("--warehouses", 4).filter(|it| *it > 0)?,
             percent: arguments.take("--percent", 100).filter(|it| (1..=100).contains(it))?,
             mix: mix.filter(|it| ["standard", "local", "stock-level"].contains(&it.as_str()))?,
+            stop_file: arguments.take("--stop-file", PathBuf::new())?,
             home: 1,
             counter: 0,
         })
@@ -111,9 +120,14 @@ impl Terminal {
                 0 => format!(r#""{name}":{{"commits":{commits}}}"#),
                 _ => format!(r#""{name}":{{"commits":{commits},{}}}"#, latencies.json_fields()),
             });
-        let rate = results.measured as f64 / options.time.as_secs_f64();
+        let rate = results.measured as f64 / options.time.min(warm.elapsed()).as_secs_f64();
+        let timeline = if results.is_stopped {
+            format!(r#","timeline":{:?}"#, results.timeline)
+        } else {
+            String::new()
+        };
         let functions = Vec::from_iter(functions).join(",");
-        Ok(format!(r#"{{"rate":{rate:.0},"functions":{{{functions}}}}}"#))
+        Ok(format!(r#"{{"rate":{rate:.0},"functions":{{{functions}}}{timeline}}}"#))
     }
 
     async fn work(
@@ -139,6 +153,19 @@ impl Terminal {
                 latencies.record(started.elapsed());
             }
             results.measured += u64::from(measured.contains(&Instant::now()));
+            if let Some(elapsed) = Instant::now().checked_duration_since(measured.start) {
+                let second = elapsed.as_secs() as usize;
+                if results.timeline.len() <= second {
+                    results.timeline.resize(second + 1, [0, 0]);
+                    results.is_stopped |= self.stop_file.exists();
+                }
+                let [count, slowest] = &mut results.timeline[second];
+                *count += 1;
+                *slowest = (started.elapsed().as_millis() as u64).max(*slowest);
+            }
+            if results.is_stopped {
+                break;
+            }
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ import tempfile
 import time
 from pathlib import Path
 
+import growth
 import pages
 import peers
 import revisions
@@ -25,7 +26,7 @@ from system import ROOT, Failure, describe, log
 
 BENCHMARKS = {
     "peers": peers, "scale": scale, "soak": soak, "storage": storage, "tpcc": tpcc,
-    "transfers": transfers,
+    "transfers": transfers, "growth": growth,
 }
 
 
@@ -115,14 +116,27 @@ def parse():
         ("--shards", positive(int), 8, "number of shards"),
         ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
     )
+    baseline = [
+        ("--base-aspen", path, None, "a baseline server to compare with"),
+        ("--base-load", path, None, "the baseline's load generator"),
+        ("--base-build", str, None, "commit and profile of the baseline"),
+    ]
+    command(
+        "growth", "measure the default shard count, a reshard, and growth from 1 to 4 nodes",
+        *common, rounds[0], *baseline,
+        ("--seconds", positive(float), 20, "duration of a measurement of TPC-C"),
+        ("--warehouses", positive(int), 8, "number of warehouses per node"),
+        ("--percent", positive(int), 3, "share of the specified customers and items"),
+        ("--quota", positive(float), 0.3, "cores per node while the cluster grows"),
+        ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
+    ).add_argument(
+        "parts", nargs="*", metavar="PART", help=f"{', '.join(growth.PARTS)}; all by default")
     command(
         "storage", "measure one node on a slow disk, its restarts and its memory",
         *common, rounds[1],
         ("--keys", positive(int), 3_000_000, "number of keys"),
         ("--memory", positive(int), 512, "the node's memory budget in MiB"),
-        ("--base-aspen", path, None, "a baseline server to compare with"),
-        ("--base-load", path, None, "the baseline's load generator"),
-        ("--base-build", str, None, "commit and profile of the baseline"),
+        *baseline,
     )
     command(
         "train", "run the workload for profile-guided optimization", *common,

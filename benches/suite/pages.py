@@ -12,6 +12,8 @@ NAMES = [store.NAME for store in STORES]
 PATTERNS = {"uniform": "uniform keys", "skewed": "skewed keys", "lone": "1 in flight"}
 REPLICAS = {3: "Three replicas", 1: "One replica"}
 CHART = "pictures/throughput.svg"
+GROWTH_CHART = "pictures/growth.svg"
+GROWTH_CAPTION = "Transactions per second while one cluster grows from 1 to 4 nodes"
 CAPTION = "Operations per second of each store with three replicas"
 
 
@@ -32,6 +34,10 @@ def generate(output):
     yield section("docs/storage.md", storage(disk) if disk else [])
     unpublished = ["No results have been published yet."]
     yield section("docs/soak.md", soak(saved("soak")) if saved("soak") else unpublished)
+    grown = saved("growth")
+    yield section("docs/growth.md", growth(grown) if grown else unpublished)
+    if grown and "scaling" in grown:
+        yield f"docs/{GROWTH_CHART}", growth_chart(grown["scaling"])
     yield section("docs/tpcc.md", orders(tpcc) if tpcc else [])
     yield section("docs/transfers.md", transfers(bank) if bank else [])
     if peers:
@@ -251,6 +257,67 @@ def soak(results):
     yield provenance(results)
 
 
+def growth(results):
+    if builds := results.get("defaults"):
+        yield "## Default settings"
+        yield table(["three nodes", "shards", "puts per second", "gets per second"], (
+            [it["build"], it["shards"], number(median(it["put"])), number(median(it["get"]))]
+            for it in builds))
+    if run := results.get("reshard"):
+        periods = run["periods"]
+        names = dict(before="on 2 shards", during="during the reshard", after="on 8 shards",
+                     failover="after a leader is killed")
+        yield "## From 2 to 8 shards"
+        yield "{rows:,} rows in {warehouses} warehouses, with {terminals} terminals.".format(**run)
+        yield table(["", "duration", "transactions per second", "relative", "slowest"], (
+            [names[name], f"{it['seconds']} s", number(it["rate"]),
+             f"{it['rate'] / periods['before']['rate']:.2f}x", f"{it['max_ms']:,} ms"]
+            for name, it in periods.items()))
+    if run := results.get("scaling"):
+        yield "## From 1 to 4 nodes"
+        yield ("Each node has {quota} cores, {warehouses} warehouses and {terminals} terminals. The "
+               "tables have {rows:,} rows.").format(**run)
+        yield f"![{GROWTH_CAPTION}]({GROWTH_CHART})"
+        yield table(["nodes", "transactions per second", "relative"], (
+            [it["nodes"], number(it["rate"]), f"{it['rate'] / run['steps'][0]['rate']:.2f}x"]
+            for it in run["steps"]))
+    yield f"{provenance(results)} See the raw [results](../benches/results/growth.json)."
+
+
+def growth_chart(run):
+    """Draws the throughput of each second, and the mean of each measured period."""
+    def x(second):
+        return round(60 + 820 * second / len(rates), 1)
+
+    def y(rate):
+        return round(320 - 260 * rate / max(rates), 1)
+
+    rates = [it[0] for it in run["timeline"]]
+    shapes = ['<rect width="900" height="370" fill="#fff"/>',
+              f'<text x="16" y="28" font-size="17" font-weight="bold">{GROWTH_CAPTION}</text>',
+              '<text x="470" y="360" text-anchor="middle">seconds</text>']
+    for rate in range(0, max(rates) + 1, max(100, round(max(rates) // 5, -2))):
+        shapes.append(f'<path d="M60 {y(rate)}H880" stroke="#e3e6ea"/>')
+        shapes.append(f'<text x="52" y="{y(rate) + 4:.0f}" text-anchor="end">{rate:,}</text>')
+    for second in range(0, len(rates), 30):
+        shapes.append(f'<text x="{x(second)}" y="340" text-anchor="middle">{second}</text>')
+    points = " ".join(f"{x(second)},{y(rate)}" for second, rate in enumerate(rates))
+    shapes.append(f'<polyline points="{points}" fill="none" stroke="#2a78d6" stroke-width="1.5"/>')
+    for step in run["steps"]:
+        left, right, top = x(step["start"]), x(step["start"] + step["seconds"]), y(step["rate"])
+        label = f"{step['nodes']} node{'s' * (step['nodes'] > 1)}"
+        shapes.append(f'<path d="M{left} {top}H{right}" stroke="#222" stroke-width="2"/>')
+        shapes.append(f'<text x="{left}" y="312" font-weight="bold">{label}</text>')
+    return svg(370, shapes)
+
+
+def svg(height, shapes):
+    return (
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="900" height="{height}" viewBox="0 0 900 '
+        f'{height}" font-family="sans-serif" font-size="13" fill="#222">\n' + "\n".join(shapes)
+        + "\n</svg>\n")
+
+
 def chart(results):
     """Draws one panel per workload, with a row of panels per operation."""
     def text(x, y, content, style=""):
@@ -271,6 +338,4 @@ def chart(results):
             shapes.append(f'<path d="M{low} {y + 8}H{high}" stroke="#222"/>')
             text(left - 84, y + 13, name)
             text(high + 5, y + 13, number(median(each)))
-    return (
-        '<svg xmlns="http://www.w3.org/2000/svg" width="900" height="450" viewBox="0 0 900 450" '
-        'font-family="sans-serif" font-size="13" fill="#222">\n' + "\n".join(shapes) + "\n</svg>\n")
+    return svg(450, shapes)

@@ -56,8 +56,11 @@ class Aspen(Store):
     CLIENTS = [(256, 1), (256, 4)]
 
     def start(self, shards=1, cgroups=None):
-        self.cgroups, self.shards = cgroups, shards
-        self.start_node(1, "--init", "--shards", shards, "--replicas", self.replicas)
+        """Uses the server's default if `shards` is None."""
+        self.cgroups = cgroups
+        count = ("--shards", shards) if shards else ()
+        self.start_node(1, "--init", *count, "--replicas", self.replicas)
+        self.shards = shards or len(self.cli("cluster", "status")["shards"])
         for node in self.nodes[1:]:
             self.start_node(node, "--join", self.address())
         self.wait("the replicas", self.is_settled)

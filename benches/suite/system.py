@@ -1,4 +1,4 @@
-"""Processes, memory cgroups and a description of the machine."""
+"""Processes, cgroups and a description of the machine."""
 
 import contextlib
 import hashlib
@@ -99,34 +99,47 @@ class Servers(contextlib.AbstractContextManager):
 
 
 class Cgroup(contextlib.AbstractContextManager):
-    """A memory limit that includes the page cache and allows no swap, on cgroup v1 or v2."""
+    """Limits either memory, including the page cache and without swap, or CPU time."""
 
-    def __init__(self, parent, node, limit):
+    # The default period of 100 ms would stall a node for most of that time.
+    PERIOD_MICROS = 10_000
+
+    def __init__(self, parent, node, limit=None, cores=None):
+        controller = "cpu" if cores else "memory"
         if parent is None:
-            own = dict(re.findall(r"\d+:(.*?):(.*)", Path("/proc/self/cgroup").read_text()))
-            controller = "memory" if "memory" in own else ""
-            parent = Path(f"/sys/fs/cgroup/{controller}{own.get(controller, '')}")
+            lines = re.findall(r"\d+:(.*?):(.*)", Path("/proc/self/cgroup").read_text())
+            own = {name: path for names, path in lines for name in names.split(",")}
+            mount = controller if controller in own else ""
+            parent = Path(f"/sys/fs/cgroup/{mount}{own.get(mount, '')}")
         self.path = parent / f"aspen-bench-{os.getpid()}-{node}"
-        self.is_v1 = (parent / "memory.limit_in_bytes").exists()
-        names = ("limit_in_bytes", "swappiness") if self.is_v1 else ("max", "swap.max")
+        self.is_v1 = not (parent / "cgroup.controllers").exists()
+        if cores:
+            period, quota = self.PERIOD_MICROS, round(cores * self.PERIOD_MICROS)
+            v1, v2 = {"cfs_period_us": period, "cfs_quota_us": quota}, {"max": f"{quota} {period}"}
+        else:
+            v1, v2 = {"limit_in_bytes": limit, "swappiness": 0}, {"max": limit, "swap.max": 0}
         try:
             self.path.mkdir()
-            for name, value in zip(names, (limit, 0)):
+            for name, value in (v1 if self.is_v1 else v2).items():
                 # Do not create the file: an ordinary directory would pass as a cgroup.
-                with open(self.path / f"memory.{name}", "r+") as file:
+                with open(self.path / f"{controller}.{name}", "r+") as file:
                     file.write(str(value))
         except OSError as error:
             self.__exit__()
             raise Failure(
-                f"cannot limit a node's memory: {error}\nRun as root. On cgroup v2, also pass "
-                "--cgroup with a cgroup that delegates memory, such as /sys/fs/cgroup.") from error
+                f"cannot limit a node's {controller}: {error}\nRun as root. On cgroup v2, also pass "
+                f"--cgroup with a cgroup that delegates {controller}, such as /sys/fs/cgroup."
+            ) from error
 
     def __exit__(self, *_):
         with contextlib.suppress(OSError):
             self.path.rmdir()
 
     def enter(self):
-        (self.path / "cgroup.procs").write_text(str(os.getpid()))
+        self.add(os.getpid())
+
+    def add(self, pid):
+        (self.path / "cgroup.procs").write_text(str(pid))
 
     def usage(self):
         name = "memory.usage_in_bytes" if self.is_v1 else "memory.current"

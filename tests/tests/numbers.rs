@@ -257,15 +257,12 @@ fn documents_on_data() -> Vec<Phrase> {
         ("in-flight requests per client, per shard | {}, and", vec![n(SESSION_WINDOW)]),
         ("an hour, and up to {} of them on each shard", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),
         ("limited to {} per shard by default", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),
-        ("new cluster has {} shards", vec![n(SHARDS_DEFAULT)]),
+        ("one shard per {} cores, from 1 to {}", vec![n(CORES_PER_SHARD), n(DEFAULT_SHARDS_MAX)]),
         ("unless you set `--shards` (1 to {})", vec![n(SHARDS_MAX)]),
         ("shards in the new cluster (1 to {})", vec![n(SHARDS_MAX)]),
         ("| shards | 1 to {}", vec![n(SHARDS_MAX)]),
-        ("shards in a new cluster (1 to {}) [default: {}]", shards_of_new_cluster()),
-        (
-            "shards in a new cluster (1 to {}); cannot be changed later [default: {}]",
-            shards_of_new_cluster(),
-        ),
+        ("shards in a new cluster (1 to {})", vec![n(SHARDS_MAX)]),
+        ("new number of shards (1 to {})", vec![n(SHARDS_MAX)]),
         ("limited by the node count [default: {}]", vec![n(REPLICATION_FACTOR_DEFAULT)]),
         ("{}, {} or {} replicas", factors()),
         ("new cluster ({}, {} or {})", factors()),
@@ -310,10 +307,6 @@ fn on_disk() -> Vec<Phrase> {
         ("have a fixed budget of {}", vec![bytes(aspen_store::MEMORY_BYTES_DEFAULT)]),
         ("segment files of {}", vec![bytes(store("LOG_SEGMENT_BYTES"))]),
     ]
-}
-
-fn shards_of_new_cluster() -> Vec<String> {
-    vec![n(SHARDS_MAX), n(SHARDS_DEFAULT)]
 }
 
 fn root() -> PathBuf {

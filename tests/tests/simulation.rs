@@ -418,6 +418,13 @@ fn reshard_conditions(bug: Bug) -> &'static str {
         Bug::ExpireWhenSealed => "--reshards true --workload leases --workload watches",
         Bug::ReadWhenSealed => "--reshards true --workload registers --loss 0.05",
         Bug::SwitchWithPrepares => "--reshards true --workload branches",
+        Bug::EarlySwitchTime => "--reshards true --workload pointintime --shards 3",
+        Bug::RefuseBeforeSession => "--reshards true --workload counters --loss 0.05",
+        Bug::UnsealByTimer => "--reshards true --workload counters --workload watches",
+        Bug::WatchSkipsStart => "--reshards true --workload watches",
+        Bug::KeepLeaseId => "--reshards true --workload watches --shards 4",
+        Bug::StaleAliases => "--reshards true --workload versions --shards 1",
+        Bug::UncountedImports => "--reshards true --workload quotas",
         _ => network_conditions(bug),
     }
 }

@@ -437,7 +437,11 @@ impl Follower<'_> {
                         format!("segment-{number}.leases.gz"),
                     )?),
                 };
-                file.lease_of(shard, &LeaseEntry::new(&lease, time))?;
+                let entry = LeaseEntry::new(&lease, time);
+                file.lease_of(shard, &entry)?;
+                if let Some((shard, lease)) = lease.origin() {
+                    file.lease_of(shard, &LeaseEntry { lease, ..entry })?;
+                }
             }
         }
         self.shared = shared;

@@ -241,12 +241,18 @@ impl Reader {
 
     /// Reads the leases and sends to the new cluster the ones that clients refer to by ID.
     fn read_leases(&mut self) -> Result<(), BackupError> {
+        // An earlier reshard may have moved a lease away from the shard in its ID.
+        let mut moved = HashMap::new();
         for (shard, content) in &self.restore_point.manifest.content {
+            let shard = ShardId::new(*shard);
             let Some(part) = &content.leases else { continue };
             let mut reader = PartReader::open(&self.restore_point.base, part)?;
             while let Some(lease) = reader.lease()? {
                 let lease = self.as_of_time(lease, self.restore_point.manifest.time);
-                self.leases.insert((ShardId::new(*shard), lease.lease), lease);
+                self.leases.insert(listed_as(shard, lease.lease), lease);
+                moved.extend(
+                    lease.lease.shard().filter(|it| *it != shard).map(|_| (lease.lease, shard)),
+                );
             }
         }
         for segment in self.restore_point.segments.iter().rev() {
@@ -254,11 +260,13 @@ impl Reader {
             let mut reader = PartReader::open(&self.restore_point.changes, part)?;
             while let Some((shard, lease)) = reader.lease_of()? {
                 let lease = self.as_of_time(lease, segment.until);
-                self.leases.insert((shard, lease.lease), lease);
+                self.leases.insert(listed_as(shard, lease.lease), lease);
             }
         }
         let shared = self.leases.iter().filter(|(_, lease)| self.is_same && !lease.is_private);
-        for ((shard, _), lease) in shared.map(|(at, lease)| (*at, *lease)).collect::<Vec<_>>() {
+        let shared = shared.map(|((shard, id), lease)| (*moved.get(id).unwrap_or(shard), *lease));
+        // The last segment may list leases from after a later reshard.
+        for (shard, lease) in Vec::from_iter(shared.filter(|it| self.router.has(it.0))) {
             self.part(shard).0.leases.push(image(&lease));
             if self.part(shard).0.leases.len() >= PART_LEASES {
                 self.send(shard)?;
@@ -283,7 +291,7 @@ impl Reader {
                 lease.lease = if lease.is_private {
                     new()
                 } else {
-                    let old = (from, lease.lease, shard);
+                    let old = (listed_as(from, lease.lease).0, lease.lease, shard);
                     *self.renumbered.entry(old).or_insert_with(new)
                 };
                 record.lease = lease.lease;
@@ -333,7 +341,7 @@ impl Reader {
             is_private: lease.shard().is_none(),
             owner: Owner::ADMIN,
         };
-        self.leases.get(&(shard, lease)).copied().unwrap_or(ended)
+        self.leases.get(&listed_as(shard, lease)).copied().unwrap_or(ended)
     }
 
     fn part(&mut self, shard: ShardId) -> &mut (RestoredPart, usize) {
@@ -349,6 +357,11 @@ impl Reader {
             Err(Error::new(ErrorKind::Internal, "restore stopped unexpectedly").into())
         }
     }
+}
+
+/// Identifies a lease of `shard`. One that clients refer to has the same ID on any shard.
+fn listed_as(shard: ShardId, lease: LeaseId) -> (ShardId, LeaseId) {
+    (lease.shard().unwrap_or(shard), lease)
 }
 
 /// Converts a lease for the new cluster. Leases that clients keep alive get their full TTL again,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aspen_core::ids::{LayoutId, LeaseId, ShardId, Timestamp};
+use aspen_core::ids::{LeaseId, ShardId, Timestamp};
 use aspen_core::placement::tag_hash;
 use aspen_core::state::LeaseImage;
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact};
@@ -139,9 +139,9 @@ impl Client {
         Some(if self.router().has(shard) { shard } else { ShardId::new(0) })
     }
 
-    /// Looks for a lease that is not on its probable shard. Returns true if a reshard has moved it.
+    /// Looks for a lease that is not on its probable shard. Returns true if that shard has changed.
     pub(crate) async fn find_lease(&self, lease: LeaseId) -> Result<bool, Error> {
-        if self.router().layout() == LayoutId::FIRST {
+        if self.router().only().is_some() {
             return Ok(false);
         }
         let all = self.read_all_shards(|shard| request::Lease { shard, lease }).await?;
@@ -150,8 +150,8 @@ impl Client {
         if moved.len() >= MOVED_LEASES_MAX {
             moved.pop_first();
         }
-        moved.remove(&lease);
+        let was_cached = moved.remove(&lease).is_some();
         moved.extend(found.map(|shard| (lease, shard)));
-        Ok(found.is_some())
+        Ok(found.is_some() || was_cached)
     }
 }

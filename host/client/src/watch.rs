@@ -324,7 +324,8 @@ impl Watch {
         let shards = self.client.shards_of(&self.range);
         let source = |shard: &ShardId| {
             let source = Source::new(*shard, self.range.clone(), &self.options, shards.len());
-            source.after(&self.client, next.revision)
+            let skips = is_injected(Bug::WatchSkipsStart);
+            source.after(&self.client, if skips { next.revision.next() } else { next.revision })
         };
         self.sources = shards.iter().map(source).collect();
         (self.fetches, self.current) = (FuturesUnordered::new(), 0);

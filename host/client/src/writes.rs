@@ -112,8 +112,10 @@ impl Client {
             let committed = client.commit_routed(transact.clone()).await;
             match (&committed, only_lease(transact)) {
                 (Err(error), Some(lease))
-                    if error.refusal() == Some(&Refusal::LeaseUnknown { lease })
-                        && Box::pin(client.find_lease(lease)).await? =>
+                    if matches!(
+                        error.refusal(),
+                        Some(Refusal::LeaseUnknown { .. } | Refusal::LeaseElsewhere { .. })
+                    ) && Box::pin(client.find_lease(lease)).await? =>
                 {
                     Box::pin(client.commit_routed(transact.clone())).await
                 }

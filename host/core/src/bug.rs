@@ -252,10 +252,24 @@ pub enum Bug {
     SwitchWithPrepares,
     /// A watch reads the new layout before every old shard has ended.
     WatchWithoutBarrier,
+    /// A reshard switches at the time of the slowest shard.
+    EarlySwitchTime,
+    /// A node refuses a write for its layout without looking it up in the session.
+    RefuseBeforeSession,
+    /// A sealed shard serves requests again after a timeout.
+    UnsealByTimer,
+    /// A watch misses the first change of each shard after a reshard.
+    WatchSkipsStart,
+    /// A target keeps the source's id of a TTL's lease.
+    KeepLeaseId,
+    /// A new shard misses the alias changes made during the copy.
+    StaleAliases,
+    /// A quota does not count the records that a target imports.
+    UncountedImports,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 115] = [
+    pub const ALL: [Bug; 122] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -371,6 +385,13 @@ impl Bug {
         Bug::ReadWhenSealed,
         Bug::SwitchWithPrepares,
         Bug::WatchWithoutBarrier,
+        Bug::EarlySwitchTime,
+        Bug::RefuseBeforeSession,
+        Bug::UnsealByTimer,
+        Bug::WatchSkipsStart,
+        Bug::KeepLeaseId,
+        Bug::StaleAliases,
+        Bug::UncountedImports,
     ];
 
     /// Returns the name that the simulation's options use.

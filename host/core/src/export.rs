@@ -101,7 +101,8 @@ impl Export {
     pub fn add_leases(&mut self, leases: &Leases) {
         for import in self.0.values_mut() {
             let images = private_leases(&import.records).filter_map(|lease| leases.get(lease));
-            import.leases = images.copied().collect();
+            let origin = |it: &LeaseImage| it.anchor.or(Some(it.lease.on(import.source).get()));
+            import.leases = images.map(|it| LeaseImage { anchor: origin(it), ..*it }).collect();
             import.leases.sort_by_key(|image| image.lease);
         }
     }

@@ -232,9 +232,13 @@ pub const IDEMPOTENCY_EXPIRE_MAX: usize = 256;
 /// Maximum number of shards per cluster.
 pub const SHARDS_MAX: u16 = 256;
 
-/// Default shard count. High enough to spread leaders over three nodes and apply entries on several
-/// cores, and low enough that scans, which query every shard, remain cheap.
-pub const SHARDS_DEFAULT: u16 = 8;
+/// Number of a node's cores per shard of a new cluster. A shard applies entries on one core, and
+/// needs about three more for its requests, log and flushes. More shards only make smaller batches.
+pub const CORES_PER_SHARD: usize = 4;
+
+/// Maximum number of shards that a new cluster gets by default. Scans and cross-shard calls cost more
+/// with each shard, and a reshard can add more.
+pub const DEFAULT_SHARDS_MAX: u16 = 8;
 
 /// Maximum number of reads by a call that may cross shards: gets, scans and scanned keys. Each is
 /// validated in apply, which then takes about as long as the longest function call.
@@ -326,7 +330,7 @@ pub const BATCH_READERS_MAX: usize = 64;
 pub const BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum number of nodes per cluster. Allowing more nodes would only make the placement map and
-/// the status output harder to read.
+/// the status output harder to read. One more node may join to replace another.
 pub const NODES_MAX: usize = 16;
 
 /// Each shared resource is divided into this many equal shares. A tenant may use at most one share,

@@ -190,7 +190,9 @@ fn invalid_changes_are_rejected_without_effect() {
         assert_eq!(placement, before);
     }
     let mut full = cluster(16, 8, 3);
-    let (alive, add) = (all(&full), add(&address(17)));
+    let alive = all(&full);
+    assert!(full.change(&add(&address(17)), &alive).is_ok(), "a replacement can join");
+    let add = add(&address(18));
     assert_eq!(full.change(&add, &alive), Err(PlacementError::Full));
 }
 

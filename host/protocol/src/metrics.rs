@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::info::{ClientUsage, DiskUse, ReplicaStatus, TimingStatus};
 use aspen_core::function::{FunctionStatistics, Histogram};
-use aspen_core::ids::{ComponentHash, Name, NodeId};
+use aspen_core::ids::{ComponentHash, Name, NodeId, ShardId};
 use aspen_core::key::Key;
 use aspen_core::state::TimerHealth;
 
@@ -65,6 +65,8 @@ pub struct NodeActivity {
     /// Watch lag: the time by which the end of each page trailed the shard's entry time, in
     /// microseconds.
     pub watch_lag: Histogram,
+    /// The time that each replica has spent applying entries since it opened, in microseconds.
+    pub apply_micros: Vec<(ShardId, u64)>,
     /// Each peer's replication lag in entries, over all shards that this node leads.
     pub peer_lag: Vec<(NodeId, u64)>,
     /// The keys that have recently caused the most conflicts. Each key's conflicts are counted from

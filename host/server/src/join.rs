@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use aspen_client::{Client, Error, Options};
 use aspen_core::ids::NodeId;
+use aspen_core::limits::NODES_MAX;
+use aspen_core::placement::PlacementError;
 use aspen_net::{PeerAddr, Secret, Ticket};
 use aspen_node::{Directory, Identity, ShardedRaftNode, Timing, secret_file};
 use aspen_protocol::ClusterInfo;
@@ -100,12 +102,14 @@ async fn unless_failed(
 }
 
 /// Joins the cluster in `ticket` as a new node, or restarts the directory's node if it is already a
-/// member. Replicas are copied to the node later; see [`wait_for_replicas`].
+/// member. Replicas are copied to the node later; see [`wait_for_replicas`]. A cluster at
+/// its node limit admits only a node that names the one to be `replaced`.
 pub async fn join(
     dir: &Path,
     mut listen_config: ListenConfig,
     ticket: &Ticket,
     options: Options,
+    replaced: Option<NodeId>,
 ) -> Result<Server, ServerError> {
     let directory = Directory::open(dir)?;
     if directory.is_occupied() {
@@ -127,7 +131,7 @@ pub async fn join(
     let client = Client::connect_with(ticket, options).await?;
     let enter = async {
         let bound = BoundServer::bind(directory, listen_config).await?;
-        let is_member = become_member(&bound, &client, ticket).await;
+        let is_member = become_member(&bound, &client, ticket, replaced).await;
         unless_failed(bound, is_member).await
     };
     let joined = enter.await;
@@ -139,7 +143,13 @@ async fn become_member(
     bound: &BoundServer,
     client: &Client,
     ticket: &Ticket,
+    replaced: Option<NodeId>,
 ) -> Result<(), ServerError> {
+    let members = client.admin().cluster().await?.placement.nodes.into_iter();
+    let is_own =
+        |address: &str| address.parse().is_ok_and(|it: PeerAddr| it.id == bound.address().id);
+    let others = members.filter(|(id, it)| Some(*id) != replaced && !is_own(&it.address));
+    ensure!(others.count() < NODES_MAX, MismatchSnafu { reason: PlacementError::Full.to_string() });
     // Do not store the secret used to join, because it would remain valid after the node is
     // removed.
     let secret = bound.directory().secret()?;

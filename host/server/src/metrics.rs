@@ -204,6 +204,12 @@ impl Nodes {
         histograms(out, "snapshot_duration_seconds", help, snapshots)?;
         let help = "Watch lag, measured after each page of changes.";
         histograms(out, "watch_lag_seconds", help, each().map(|(of, it)| (of, &it.watch_lag)))?;
+        let applying = each().flat_map(|(of, it)| {
+            let labels = move |shard| with(of.clone(), "shard", shard_name(shard));
+            it.apply_micros.iter().map(move |(shard, micros)| (labels(*shard), *micros))
+        });
+        let help = "Time spent applying entries. A shard is saturated at a million per second.";
+        counters(out, "replica_apply_microseconds", help, applying)?;
         let mut gauge = |name, help, value: fn(&NodeActivity) -> f64| {
             gauges(out, name, help, each().map(|(of, it)| (of, value(it))))
         };

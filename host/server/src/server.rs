@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use aspen_core::ids::NodeId;
-use aspen_core::limits::REPLICATION_FACTORS;
+use aspen_core::limits::{CORES_PER_SHARD, DEFAULT_SHARDS_MAX, REPLICATION_FACTORS};
 use aspen_core::placement::ShardRouter;
 use aspen_functions::{CodeCache, CompileCheck};
 use aspen_net::{
@@ -366,8 +366,20 @@ pub(crate) fn check_layout(shards: u16, factor: u8) -> Result<(), ServerError> {
 /// created with.
 pub fn same_shards(dir: &Path, made: u16, wanted: Option<u16>) -> Result<(), ServerError> {
     let Some(wanted) = wanted.filter(|wanted| *wanted != made) else { return Ok(()) };
-    let reason = format!("{} was created with {made} shards, not {wanted}", dir.display());
+    let reason = format!(
+        "{} was created with {made} shards, not {wanted}: start it without --shards, then run \
+         `aspen cluster reshard {wanted}`",
+        dir.display()
+    );
     MismatchSnafu { reason }.fail()
+}
+
+/// Returns the shard count of a new cluster that has `nodes` nodes on a machine like this one. It
+/// respects a container's CPU limit.
+pub fn default_shards(nodes: u16) -> u16 {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let shards = cores / usize::from(nodes.max(1)) / CORES_PER_SHARD;
+    shards.clamp(1, DEFAULT_SHARDS_MAX.into()) as u16
 }
 
 /// Generates a random, unique cluster id.

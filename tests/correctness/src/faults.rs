@@ -43,6 +43,8 @@ pub enum Fault {
     Remove,
     /// A leader is killed and loses its disk, and a new node replaces it
     Replace,
+    /// The shard count changes while nodes are killed, and changes back during a partition
+    Reshard,
     /// Kills during a ring partition, with two wrong clocks
     Combined,
 }
@@ -65,6 +67,7 @@ impl Fault {
             Clock => "nodes reported the offset",
             FullDisk => "replicas halted for lack of space",
             Remove | Replace => "replicas copied to new nodes",
+            Reshard => "reshards completed",
         }
     }
 }
@@ -108,6 +111,12 @@ impl Injection<'_> {
             Clock => Ok(self.skew(Self::hold)?.0),
             FullDisk => self.fill_disk(),
             Remove | Replace => self.change_member(fault),
+            Reshard => {
+                let other = [1, 2, 3, 5, 6][self.choices.below(5) as usize];
+                self.reshard(other, |it| it.kill(some))?;
+                self.reshard(SHARDS, |it| Ok(it.partition(Isolate, Self::hold)?.0))?;
+                Ok(2)
+            }
             Combined => {
                 let kill = |it: &mut Self| it.partition(Ring, |it| it.kill(some));
                 let (_, (dropped, killed)) = self.skew(kill)?;
@@ -210,6 +219,28 @@ impl Injection<'_> {
         self.cluster.nodes[host].disk.resize(DISK_MEGABYTES);
         self.cluster.processes.restart(host)?;
         Ok(halted)
+    }
+
+    /// Starts a reshard, injects a fault at a random point of it, and waits for its end.
+    fn reshard(&mut self, shards: u16, fault: impl FnOnce(&mut Self) -> Result<u64>) -> Result<()> {
+        let count = shards.to_string();
+        eventually("the reshard to start", || {
+            self.cluster.administer(&["reshard", &count, "--no-wait"])
+        })?;
+        std::thread::sleep(Duration::from_millis(self.choices.below(1_000)));
+        if fault(self)? == 0 {
+            return Err("the fault during the reshard had no effect".into());
+        }
+        eventually("the reshard to end", || {
+            self.cluster.health(self.operator)?;
+            let info = self.operator.runtime.block_on(self.operator.client.admin().cluster())?;
+            match info.placement.reshard {
+                Some(job) if job.is_running() || info.shards != shards => {
+                    Err(job.to_string().into())
+                }
+                _ => Ok(()),
+            }
+        })
     }
 
     fn change_member(&mut self, fault: Fault) -> Result<u64> {

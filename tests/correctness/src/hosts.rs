@@ -115,7 +115,7 @@ impl Hosts {
         }
         let all = operator.status();
         let replicas: Vec<_> = all.iter().flat_map(|node| &node.shards).collect();
-        let is_complete = all.len() == NODES && replicas.len() == REPLICAS * usize::from(SHARDS);
+        let is_complete = all.len() == NODES && replicas.len() == REPLICAS * placement.shards.len();
         let mut groups = replicas.into_iter().chain(all.iter().flat_map(|it| it.system.as_deref()));
         let is_serving =
             groups.all(|it| it.leader.is_some() && it.failed.is_none() && it.warning.is_none());

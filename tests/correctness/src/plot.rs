@@ -89,7 +89,7 @@ fn band(fault: Fault) -> usize {
         Isolate | Split | OneWay | Bridge | Ring => 2,
         Clock => 3,
         FullDisk => 4,
-        Remove | Replace => 5,
+        Remove | Replace | Reshard => 5,
         Combined => 6,
     }
 }

@@ -26,6 +26,7 @@ mod paths;
 mod query;
 mod ranges;
 mod replay;
+mod reshard;
 mod reuse;
 mod routing;
 mod space;

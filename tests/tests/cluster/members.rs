@@ -367,7 +367,8 @@ async fn cluster_new_replica_receives_a_fresh_snapshot_instead_of_a_long_log() {
         client.put("k", put.to_string()).await.unwrap();
     }
     let directory = dir.path().join("2");
-    let second = join::join(&directory, any.into(), &ticket, Default::default()).await.unwrap();
+    let second =
+        join::join(&directory, any.into(), &ticket, Default::default(), None).await.unwrap();
     join::wait_for_replicas(&ticket, second.node().id()).await.unwrap();
     let status = second.node().shard_status(aspen_core::ids::ShardId::new(0)).unwrap();
     assert!(status.snapshot.get() >= PUTS, "{status:?}");
@@ -387,7 +388,8 @@ async fn cluster_node_joins_votes_and_leaves() {
     let mut joined = vec![];
     for n in 2..=3u64 {
         let directory = dir.path().join(n.to_string());
-        let server = join::join(&directory, any.into(), &ticket, Default::default()).await.unwrap();
+        let server =
+            join::join(&directory, any.into(), &ticket, Default::default(), None).await.unwrap();
         assert_eq!(server.node().id(), NodeId::new(n));
         join::wait_for_replicas(&ticket, server.node().id()).await.unwrap();
         joined.push(server);
@@ -431,7 +433,8 @@ async fn cluster_restarted_node_follows_a_newly_joined_leader() {
     cluster.stop_node(2).await;
     let ticket: Ticket = cluster.ticket().parse().unwrap();
     let any = ([127, 0, 0, 1], 0).into();
-    let joined = join::join(&cluster.directory(3), any, &ticket, Default::default()).await.unwrap();
+    let joined =
+        join::join(&cluster.directory(3), any, &ticket, Default::default(), None).await.unwrap();
     join::wait_for_replicas(&ticket, joined.node().id()).await.unwrap();
     cluster.servers.push(Some(joined));
     // One of the two remaining nodes transfers leadership to the other when it stops.

@@ -405,7 +405,7 @@ async fn cluster_no_request_panics_a_node() {
     tenant(&cluster, &admin, "hostile", &["read"]).await;
     for (tenant, is_narrow) in [(&narrow, true), (&wide, false)] {
         let lane = async |seed| {
-            let mut source = Hostile::new(seed, *admin.router(), component, vec![lease.id]);
+            let mut source = Hostile::new(seed, admin.router(), component, vec![lease.id]);
             let mut choices = Choices::new(seed);
             for _ in 0..250 {
                 let request = source.request();

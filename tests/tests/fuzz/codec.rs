@@ -85,7 +85,13 @@ fn changes() -> ChangesPage {
     let cause = Cause::Transaction { caller: Caller::LOCAL };
     let (revision, time) = (Revision::new(300), Timestamp::new(300));
     let set = ChangeSet { shard: SHARD, revision, time, cause, changes: vec![change] };
-    ChangesPage { sets: vec![set], after: Revision::new(2), through: revision, more: true }
+    ChangesPage {
+        sets: vec![set],
+        after: Revision::new(2),
+        through: revision,
+        more: true,
+        next_layout: None,
+    }
 }
 
 fn commands() -> Vec<Command> {

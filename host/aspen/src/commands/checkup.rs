@@ -19,6 +19,7 @@ use aspen_protocol::NodeMetrics;
 use serde_json::json;
 
 use crate::commands::backup::secret_keys;
+use crate::commands::capacity;
 use crate::commands::connect::responses;
 use crate::commands::doctor::Doctor;
 use crate::commands::schema_progress::job_text;
@@ -72,6 +73,7 @@ pub async fn run(client: &Client, options: &Doctor) -> Result<(), Failure> {
         let (epoch, access) = client.admin().access().await?;
         advice.extend(principals(epoch, &access, now()));
         advice.extend(paused(client).await);
+        advice.extend(capacity::advice(client, &diagnosis).await);
         let jobs = client.tables().jobs().await?;
         problems.extend(background_problems(&jobs, &metrics, now()));
         problems.extend(outdated_aliases(client).await?);

@@ -17,9 +17,7 @@ use aspen_client::{
     Client, Error, ErrorKind, Expectation, Key, Read as Expected, Transact, Value, WriteOp,
     is_consumer_key,
 };
-use aspen_core::limits::{
-    REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT, TXN_BYTES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
-};
+use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, TXN_BYTES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX};
 use aspen_node::ShardedRaftNode;
 use clap::Args;
 use futures::future::join_all;
@@ -32,6 +30,7 @@ use crate::commands::serving::keep_files_private;
 use crate::failure::Failure;
 use crate::print::{emit, progress_bar};
 use aspen_server::join::init_filled;
+use aspen_server::server::default_shards;
 
 const IMPORT_HELP: &str = "\
 Each line has a `key` and a `value`, given as a string or as {\"hex\": \"00ff\"}. Other fields are
@@ -64,9 +63,9 @@ pub struct Import {
     /// import completes.
     #[arg(long)]
     pub data: Option<PathBuf>,
-    /// Number of shards in the new cluster (1 to 256).
-    #[arg(long, requires = "data", default_value_t = SHARDS_DEFAULT)]
-    pub shards: u16,
+    /// Number of shards in the new cluster (1 to 256) [default: one per four cores, from 1 to 8]
+    #[arg(long, requires = "data")]
+    pub shards: Option<u16>,
     /// Print the number of keys written and skipped as JSON.
     #[arg(long)]
     pub json: bool,
@@ -114,7 +113,8 @@ pub async fn bootstrap(data: &Path, options: &Import) -> Result<(), Failure> {
             failure = wait_for_disk_failure(node) => Err(failure),
         }
     };
-    let filled = init_filled(data, options.shards, REPLICATION_FACTOR_DEFAULT, fill).await;
+    let shards = options.shards.unwrap_or_else(|| default_shards(1));
+    let filled = init_filled(data, shards, REPLICATION_FACTOR_DEFAULT, fill).await;
     report(options, filled?, &notes)?;
     eprintln!("start the cluster: aspen node --data {}", data.display());
     Ok(())

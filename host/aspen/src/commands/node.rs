@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use aspen_core::ids::{Name, NodeId};
-use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT};
+use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
 use aspen_net::{Address, CongestionControl, Relay, Ticket};
 use clap::Args;
 
@@ -20,6 +20,7 @@ use crate::commands::values::{duration, name, node_number};
 use crate::failure::Failure;
 use aspen_server::listen_config::{ListenConfig, RelayChoice, advertised};
 use aspen_server::server::Server;
+use aspen_server::server::default_shards;
 use aspen_server::{join, member};
 
 /// How long a node delays its `ready` line to record a new zone. Without a quorum, it continues in
@@ -82,7 +83,8 @@ pub struct Node {
     /// running. The ticket needs the admin permission
     #[arg(long, value_name = "NODE", requires = "join", value_parser = node_number)]
     pub replace: Option<u64>,
-    /// Number of shards in a new cluster (1 to 256); cannot be changed later [default: 8]
+    /// Number of shards in a new cluster (1 to 256); `aspen cluster reshard` changes it later
+    /// [default: one per four cores, from 1 to 8]
     #[arg(long, conflicts_with = "join")]
     pub shards: Option<u16>,
     /// Replicas per shard in a new cluster (1, 3 or 5), limited by the node count [default: 3]
@@ -112,7 +114,8 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
         RelayChoice::Unchanged => ticket,
         _ => ticket.with_relay(listen_config.choose_relay(None)),
     });
-    if let (Some(node), Some(ticket)) = (options.replace.map(NodeId::new), &ticket)
+    let replaced = options.replace.map(NodeId::new);
+    if let (Some(node), Some(ticket)) = (replaced, &ticket)
         && !data.join("node.json").exists()
     {
         ensure_member(ticket, node, limits(timeout)).await?;
@@ -121,11 +124,13 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
         let config = listen_config.clone();
         let started = match (init, &ticket) {
             (true, _) => {
-                let shards = shards.unwrap_or(SHARDS_DEFAULT);
+                let shards = shards.unwrap_or_else(|| default_shards(1));
                 let factor = replicas.unwrap_or(REPLICATION_FACTOR_DEFAULT);
                 join::init(data, config, shards, factor).await
             }
-            (false, Some(ticket)) => join::join(data, config, ticket, limits(timeout)).await,
+            (false, Some(ticket)) => {
+                join::join(data, config, ticket, limits(timeout), replaced).await
+            }
             (false, None) => join::restart(data, config, *shards).await,
         };
         started.map_err(Failure::from)

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use aspen_client::{Client, ErrorKind, ReshardPlan, ReshardProgress, ReshardSpace};
 use aspen_core::limits::SHARDS_MAX;
-use aspen_core::placement::{self, ReshardPhase};
+use aspen_core::placement::{self, ReshardPhase, ShardRouter};
 use clap::Args;
 use serde_json::{Value as Json, json};
 
+use crate::commands::quota::check_key_limit;
 use crate::commands::serving::interruptible;
 use crate::failure::Failure;
 use crate::print::{Table, emit, print_json, print_line, progress_bar, size};
@@ -63,6 +64,7 @@ pub struct Reshard {
 pub async fn run(client: &Client, options: &Reshard) -> Result<(), Failure> {
     let admin = client.admin();
     if let Some(shards) = options.shards {
+        warn_of_small_quotas(client, shards).await;
         if options.plan {
             return print_plan(&admin.plan_reshard(shards).await?, options.json);
         }
@@ -103,6 +105,19 @@ pub async fn run(client: &Client, options: &Reshard) -> Result<(), Failure> {
         return Err(Failure::new(ErrorKind::FailedPrecondition, job));
     }
     emit(options.json, &progress_text(&progress), &json)
+}
+
+/// Names the quotas whose share on some shard would be zero.
+async fn warn_of_small_quotas(client: &Client, shards: u16) {
+    // The plan reports these errors.
+    let (Ok(router), Ok(quotas)) = (ShardRouter::new(shards), client.admin().quotas().await) else {
+        return;
+    };
+    for quota in quotas {
+        if let Err(problem) = check_key_limit(&quota.prefix, quota.limit.keys, &router) {
+            eprintln!("aspen: warning: quota {problem}");
+        }
+    }
 }
 
 /// Shows the job's progress until it ends.

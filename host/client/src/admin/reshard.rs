@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::ids::{NodeId, ShardId};
-use aspen_core::limits::LEASES_MAX;
+use aspen_core::limits::{LEASES_MAX, QUOTAS_MAX};
 use aspen_core::placement::{LayoutChange, Placement, PlacementChange, Reshard, ReshardPhase};
 use aspen_core::state::ReshardStage;
 use aspen_protocol::{ReshardStatus, request};
@@ -108,6 +108,15 @@ impl Admin<'_> {
             plan.problems.push(format!(
                 "each shard would have {leases} leases and keys with a TTL; the limit is \
                  {LEASES_MAX}: use more shards"
+            ));
+        }
+        let quotas = self.quotas().await?;
+        let homes = quotas.iter().flat_map(|it| change.to.range_shards(&it.prefix.prefix_range()));
+        let mut counts = vec![0; shards.into()];
+        homes.for_each(|shard| counts[usize::from(shard.get())] += 1);
+        if let Some(count) = counts.into_iter().max().filter(|count| *count > QUOTAS_MAX) {
+            plan.problems.push(format!(
+                "a shard would have {count} quotas; the limit is {QUOTAS_MAX}: use more shards"
             ));
         }
         for job in self.client.tables().jobs().await?.iter().filter(|job| job.is_running()) {

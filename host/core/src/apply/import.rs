@@ -14,8 +14,11 @@ use crate::entry::{Aliases, Import, Outcome, Settings};
 use crate::function::Functions;
 use crate::ids::{LeaseId, Owner};
 use crate::key::{Key, is_internal};
+use crate::limits::QUOTAS_MAX;
 use crate::refusal::Refusal;
-use crate::state::{Header, Internal, LeaseImage, Ownership, Resharding, State, put_derived};
+use crate::state::{
+    Header, Internal, LeaseImage, Ownership, Resharding, Resident, State, put_derived,
+};
 use crate::view::{HostError, Record};
 
 /// Stores records, or none of them.
@@ -39,7 +42,7 @@ pub fn records<S: State>(
     }
     let has_lease = |record: &&Record| record.lease != LeaseId::NONE;
     let leased = records.iter().filter_map(|(_, record)| record.as_ref()).filter(has_lease);
-    if !state.resident().leases.has_capacity_for(leased.count()) {
+    if !has_capacity(state.resident(), leased.count()) {
         return Ok(Outcome::Refused(Refusal::TooManyLeases));
     }
     let mut digest = DigestBuilder::after(header.digest);
@@ -61,6 +64,11 @@ pub fn records<S: State>(
     Ok(Outcome::resharded(true))
 }
 
+/// True if `more` leases fit beside those that prepared transactions have reserved.
+fn has_capacity(resident: &Resident, more: usize) -> bool {
+    resident.leases.has_capacity_for(more + resident.locks.leases().total())
+}
+
 /// Attaches an imported key to a hidden lease, and returns that lease. Each shard numbers its own
 /// private leases, so those get a new id.
 fn attach<S: State>(state: &mut S, key: &Key, lease: LeaseId, private: &[LeaseImage]) -> LeaseId {
@@ -70,7 +78,7 @@ fn attach<S: State>(state: &mut S, key: &Key, lease: LeaseId, private: &[LeaseIm
     let is_private = lease.shard().is_none();
     let known = private.binary_search_by_key(&lease, |it| it.lease).ok().map(|at| private[at]);
     let mut id = lease;
-    if is_private {
+    if is_private && !is_injected(Bug::KeepLeaseId) {
         let header = state.header();
         id = header.last_lease.next();
         state.set_header(Header { last_lease: id, ..header });
@@ -96,7 +104,9 @@ pub fn replace_hidden<S: State>(
         let revision = state.header().revision;
         Internal::derive(state, key, (old, new), revision)?;
     } else {
-        state.resident_mut().quotas.record_hidden(key, old, new);
+        if !is_injected(Bug::UncountedImports) {
+            state.resident_mut().quotas.record_hidden(key, old, new);
+        }
         let header = state.header();
         let keys = header.keys + u64::from(new.is_some()) - u64::from(old.is_some());
         state.set_header(Header { keys, ..header });
@@ -119,8 +129,12 @@ pub fn settings<S: State>(
     let mut header = state.header();
     let resident = state.resident_mut();
     let new = leases.iter().filter(|it| !resident.leases.is_stored(it.lease)).count();
-    if !resident.leases.has_capacity_for(new) {
+    if !has_capacity(resident, new) {
         return Ok(Outcome::Refused(Refusal::TooManyLeases));
+    }
+    let new = limits.iter().filter(|(prefix, _)| resident.quotas.get(prefix.begin()).is_none());
+    if resident.quotas.iter().count() + new.count() > QUOTAS_MAX {
+        return Ok(Outcome::Refused(Refusal::TooManyQuotas));
     }
     leases.iter().for_each(|image| resident.leases.import(*image));
     let next = Ownership { router: header.reshard.to, shard: context.shard };

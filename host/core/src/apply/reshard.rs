@@ -76,7 +76,10 @@ pub fn run<S: State>(
             return quotas::count_next_layout(state).map(Outcome::resharded);
         }
         ReshardStep::Seal { attempt } if stage == Copying && attempt == current => {
+            // Only what the sources send under this seal counts.
             state.resident_mut().leases.expire_imports();
+            let timers_paused = header.timers_paused && header.router.has(context.shard);
+            state.set_header(Header { timers_paused, ..header });
             update(state, |it| (it.stage, it.sealed_at) = (Sealed, context.time));
         }
         ReshardStep::Seal { attempt } if sealed_by == Some(attempt) => {}

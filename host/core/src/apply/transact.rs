@@ -116,9 +116,9 @@ fn check_leases(
             },
         };
         let Some(lease) = named else { continue };
-        // A reshard moves a lease without changing its id.
-        let has_moved = context.router.layout() != LayoutId::FIRST;
-        if lease.shard().is_some_and(|of| of != shard) && !has_moved {
+        // A reshard moves a lease without changing its id, and a restore leaves it there.
+        let may_be_here = context.router.layout() != LayoutId::FIRST || leases.is_stored(lease);
+        if lease.shard().is_some_and(|of| of != shard) && !may_be_here {
             return Err(Refusal::LeaseElsewhere { lease });
         }
         let image = leases.get(lease).filter(|it| !it.is_private && !revoked.contains(&lease));

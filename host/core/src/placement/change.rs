@@ -71,7 +71,9 @@ pub enum PlacementError {
     #[snafu(display("shard {shard}"))]
     NoShard { shard: ShardId },
     /// The cluster has reached its node limit.
-    #[snafu(display("cluster has reached the limit of {NODES_MAX} nodes"))]
+    #[snafu(display(
+        "cluster has reached the limit of {NODES_MAX} nodes: remove one, or join with --replace"
+    ))]
     Full,
     /// The address does not match `hex@host:port`.
     #[snafu(display("{address:?} is not a node address (hex@host:port)"))]
@@ -167,8 +169,7 @@ pub enum PlacementError {
     DownDuringReshard { node: NodeId },
     /// There is no reshard to cancel.
     #[snafu(display(
-        "no reshard can be canceled: the cluster uses {shards} shards; to change that, reshard \
-         again"
+        "no reshard can be canceled: the shard count is {shards}; to change that, reshard again"
     ))]
     NothingToCancel { shards: u16 },
     /// The shard count is not supported.
@@ -291,7 +292,8 @@ impl Placement {
             ensure!(is_same, KnownKeySnafu { node: *node, address: &known.address });
             return Ok(*node);
         }
-        ensure!(self.nodes.len() < NODES_MAX, FullSnafu);
+        // A replacement joins before the old node leaves. Any other joining node keeps to the limit.
+        ensure!(self.nodes.len() <= NODES_MAX, FullSnafu);
         let node = self.last_node.next();
         self.last_node = node;
         self.nodes.insert(node, PlacedNode::new(address.into()));

@@ -77,11 +77,20 @@ pub struct LeaseImage {
     pub is_private: bool,
     /// Only this owner and administrators may renew or revoke the lease, or attach keys to it.
     pub owner: Owner,
-    /// The tag hash that a reshard follows while the lease has no keys.
+    /// The tag hash that a reshard follows while the lease has no keys. A private lease that a
+    /// reshard has moved stores its [origin](Self::origin) here.
     pub anchor: Option<u64>,
 }
 
 impl LeaseImage {
+    /// Returns the shard and the id that a moved private lease had at first. The change that set the
+    /// TTL names those.
+    pub fn origin(&self) -> Option<(ShardId, LeaseId)> {
+        let named = LeaseId::new(self.anchor.filter(|_| self.is_private)?);
+        let shard = named.shard()?;
+        Some((shard, LeaseId::new(named.get() - LeaseId::NONE.on(shard).get())))
+    }
+
     fn is_hidden(&self) -> bool {
         (HIDDEN..=UNKNOWN.get()).contains(&self.due.get())
     }

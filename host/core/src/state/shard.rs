@@ -66,7 +66,9 @@ impl Header {
 
     /// Returns the attempt at resharding that has sealed the shard, if any.
     pub fn sealed_by(&self) -> Option<u32> {
-        (self.reshard.stage == ReshardStage::Sealed).then_some(self.reshard.attempt)
+        (self.reshard.stage == ReshardStage::Sealed
+            && !(is_injected(Bug::UnsealByTimer) && self.clock > self.reshard.sealed_at.after(20)))
+        .then_some(self.reshard.attempt)
     }
 
     /// True while the shard serves no requests.

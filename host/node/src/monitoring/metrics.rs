@@ -75,6 +75,7 @@ async fn activity(node: &LocalNode) -> NodeActivity {
         let (flushes, snapshots) = replica.reader.flush_and_snapshot_times();
         activity.flushes.add(&flushes);
         activity.snapshots.add(&snapshots);
+        activity.apply_micros.push((replica.id, replica.reader.apply_micros()));
         if node.leads(replica.id) {
             let reader = replica.reader.clone();
             let now = replica.now();

@@ -208,7 +208,9 @@ impl<'a> Batch<'a> {
     /// Checks the batch's layout and returns its router. Returns `None` if the batch needs no check,
     /// or if the check is left to apply.
     fn check_layout(&self) -> Result<Option<ShardRouter>, ErrorReply> {
-        let shard = self.routed_shard().filter(|_| !self.has_session);
+        let shard = self
+            .routed_shard()
+            .filter(|_| !self.has_session || is_injected(Bug::RefuseBeforeSession));
         shard.map(|shard| check_layout(&self.features.node, shard, self.sender.layout)).transpose()
     }
 

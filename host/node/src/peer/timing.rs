@@ -173,7 +173,9 @@ mod tests {
             let peers = [(NodeId::new(2), peer)].into();
             let replicated = ms(replicated);
             let fixed = fixed.map(ms);
-            timing.update(|known| *known = RoundTrips { fixed, replicated, peers, late: None });
+            timing.update(|known| {
+                *known = RoundTrips { fixed, replicated, peers, ..RoundTrips::default() }
+            });
             (timing.status().heartbeat_ms, timing.status().election_ms)
         };
         assert_eq!(timeouts(300, 0, None), (600, 4000));

@@ -42,7 +42,13 @@ pub fn check_layout(
 
 /// Returns true if a request must wait for the shard's switch to another layout.
 pub fn is_switching(node: &LocalNode, shard: ShardId, layout: LayoutId) -> bool {
-    matches!(check_layout(node, shard, layout), Err(ErrorReply::Deferred))
+    match check_layout(node, shard, layout) {
+        // A write must ask the shard even under an old layout, and a sealed shard cannot answer.
+        Err(ErrorReply::WrongLayout { .. }) => {
+            node.replica(shard).is_some_and(|it| it.reader.header().is_sealed())
+        }
+        checked => matches!(checked, Err(ErrorReply::Deferred)),
+    }
 }
 
 /// Waits until [`is_switching`] is false.
@@ -63,10 +69,10 @@ pub async fn await_switch(
 }
 
 /// Returns true for a read that may continue under an earlier layout: one of an open view, of
-/// the change log from a given position, or of the progress of a reshard.
+/// the change log from a given position, of the progress of a reshard, or of a replica's hash.
 pub fn outlives_layout(request: &Request) -> bool {
     match request {
-        Request::Resharding { .. } => true,
+        Request::Resharding { .. } | Request::Verify { .. } | Request::Verified { .. } => true,
         Request::Scan(scan) => scan.view.is_some(),
         Request::Changes(changes) => changes.from != ChangesFrom::Now,
         _ => false,

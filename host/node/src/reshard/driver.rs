@@ -13,6 +13,7 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::ReshardStep;
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::placement::{LayoutChange, Placement, Reshard, ReshardPhase, ShardLayout};
@@ -204,7 +205,9 @@ impl Driver<'_> {
         };
         let votes = try_join_all(self.change.shards().map(vote)).await?;
         let revision = votes.iter().map(|it| it.0).max().unwrap_or_default();
-        let time = votes.iter().map(|it| it.1).max().unwrap_or_default();
+        let times = votes.iter().map(|it| it.1);
+        let time = if is_injected(Bug::EarlySwitchTime) { times.min() } else { times.max() };
+        let time = time.unwrap_or_default();
         Ok((revision.next(), time.after(1)))
     }
 

@@ -181,7 +181,8 @@ impl Source<'_> {
             }
             let split = export::split_lease(&resident.leases, &change, shard);
             let settings = export::settings(resident, &header, &change);
-            let is_first = shard == ShardId::new(0);
+            let is_stale = sealed_by.is_some() && is_injected(Bug::StaleAliases);
+            let is_first = shard == ShardId::new(0) && !is_stale;
             let aliases = if is_first { export::aliases(view, &header)? } else { vec![] };
             Ok((header, split, is_counted, settings, aliases))
         });

@@ -50,7 +50,7 @@ pub async fn send(
         Outcome::Refused(Refusal::JobRunning { id }) => Err(ReshardError::Impossible(format!(
             "schema change {id} is running: wait for it, and reshard again"
         ))),
-        Outcome::Refused(refusal @ Refusal::TooManyLeases) => {
+        Outcome::Refused(refusal @ (Refusal::TooManyLeases | Refusal::TooManyQuotas)) => {
             Err(ReshardError::Impossible(format!("{shard}: {refusal}; use more shards")))
         }
         Outcome::Refused(_) => Err(ReshardError::Outdated),

@@ -138,6 +138,7 @@ fn replica_failed(diagnosis: &Diagnosis<'_>) -> Vec<String> {
 fn disk_space(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let line = |node: NodeId, SpaceStatus { free, reserve, needed, is_alarmed, .. }| {
         let effect = if is_alarmed { "are refused" } else { "will be refused" };
+        let alarm = if is_alarmed { ", and has raised the space alarm" } else { "" };
         let remedy = if is_alarmed && needed > free {
             format!(
                 "{node} needs {} MiB free to reclaim more space: free up disk space on {node}, \
@@ -152,8 +153,8 @@ fn disk_space(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         };
         (is_alarmed || free < LOW_SPACE_FACTOR * reserve).then(|| {
             format!(
-                "{node} has {} MiB of free disk space; writes that add data {effect} below its \
-                 reserve of {} MiB; {remedy}",
+                "{node} has {} MiB of free disk space{alarm}; writes that add data {effect} below \
+                 its reserve of {} MiB; {remedy}",
                 free >> 20,
                 reserve.div_ceil(1 << 20)
             )

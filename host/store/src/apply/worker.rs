@@ -104,7 +104,10 @@ impl ApplyWorker {
                     self.state.prefetched.insert(key, record);
                 }
                 let is_slow = self.shared.latency.is_slow();
+                let started = std::time::Instant::now();
                 let applied = self.guarded(|worker| using_disk(is_slow, || worker.apply(entries)));
+                let micros = started.elapsed().as_micros() as u64;
+                self.shared.apply_micros.fetch_add(micros, std::sync::atomic::Ordering::Relaxed);
                 self.state.prefetched = Memtable::default();
                 // A full memtable stalls apply, so stop throttling the flush well before the
                 // memtable fills up.

@@ -307,6 +307,11 @@ impl StateReader {
         (self.shared.flush_times.lock().clone(), self.shared.snapshot_times.lock().clone())
     }
 
+    /// Returns the time that the replica has spent applying entries, in microseconds.
+    pub fn apply_micros(&self) -> u64 {
+        self.shared.apply_micros.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Returns the progress of the state hash requested by the [`Command::Verify`] at `index`.
     ///
     /// [`Command::Verify`]: aspen_core::entry::Command::Verify

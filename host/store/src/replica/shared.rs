@@ -51,6 +51,8 @@ pub struct Shared {
     /// each Raft entry. Adding this number to the applied index gives a counter that includes
     /// batched entries.
     pub batched: AtomicU64,
+    /// The time spent applying entries, in microseconds.
+    pub apply_micros: AtomicU64,
     /// Flush durations, in microseconds.
     pub flush_times: Mutex<Histogram>,
     /// Snapshot copy durations, in microseconds.
@@ -92,6 +94,7 @@ impl Shared {
             is_closing: Arc::default(),
             calls,
             batched: AtomicU64::new(0),
+            apply_micros: AtomicU64::new(0),
             flush_times: Mutex::default(),
             snapshot_times: Mutex::default(),
             verifications,

@@ -79,7 +79,11 @@ async fn finish(
             failure = Some(Check::new("final reads", Err(error.into())));
         }
         let file = site.shared.directory.join(format!("{}-{number}.jsonl", site.name));
-        let history = keys.recorder.history();
+        let mut history = keys.recorder.history();
+        if history.shards > 1 {
+            let layouts = site.shared.majority.layouts();
+            history.reshards = layouts.iter().skip(1).map(|it| it.router.shards()).collect();
+        }
         std::fs::write(&file, history.to_json_lines())?;
         histories.push(history);
         files.push(file);

@@ -11,6 +11,7 @@ use aspen_core::change::ChangeSet;
 use aspen_protocol::ErrorReply;
 
 use crate::sim::site::Worker;
+use crate::sim::workloads::watches::portable;
 
 /// The number of watermarks after which the watch restarts from its token, as it would in a new
 /// process.
@@ -64,7 +65,7 @@ async fn follow(
             let token = watch.token();
             let time = worker.client.watermark(KeyRange::all()).await?.time;
             let records = scan(worker, time).await?.into_iter();
-            let records = records.map(|item| (item.key, item.record)).collect();
+            let records = records.map(|item| (item.key, portable(item.record))).collect();
             backup.insert(Backup { time, records, changes: vec![], until: time, token })
         }
     };
@@ -78,7 +79,8 @@ async fn follow(
         (backup.until, backup.token) = (mark.time, watch.token());
         let time = rand::random_range(backup.time.get()..=backup.until.get());
         let time = Timestamp::new(time);
-        let expected = scan(worker, time).await?.into_iter().map(|item| (item.key, item.record));
+        let expected =
+            scan(worker, time).await?.into_iter().map(|item| (item.key, portable(item.record)));
         let expected: BTreeMap<Key, Record> = expected.collect();
         assert_eq!(backup.as_of(time), expected, "backup: wrong state as of {time:?}");
         *compared += 1;
@@ -97,7 +99,7 @@ impl Backup {
             };
             // A change that affects only the key's lease does not include the value.
             after.value = after.value.or_else(|| Some(records[&change.key].value.clone()));
-            records.extend(after.record().map(|record| (change.key.clone(), record)));
+            records.extend(after.record().map(|record| (change.key.clone(), portable(record))));
         }
         records
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aspen_client::{
-    ChangeSet, Client, Error, KeyRange, ReadAt, Revision, ScanOptions, ShardId, WatchFrom,
+    ChangeSet, Client, Error, KeyRange, LeaseId, ReadAt, Revision, ScanOptions, ShardId, WatchFrom,
     WatchOptions, WatchToken, ttl,
 };
 use aspen_core::key::{Key, Value};
@@ -109,10 +109,16 @@ async fn read(client: &Client) -> Result<(BTreeMap<Key, Record>, WatchToken), Er
     let mut scan = client.scan(range(), options).await?;
     let mut records = BTreeMap::new();
     while let Some(items) = scan.next_page().await? {
-        records.extend(items.into_iter().map(|item| (item.key, item.record)));
+        records.extend(items.into_iter().map(|item| (item.key, portable(item.record))));
     }
     let token = scan.watch_token().expect("the scan is complete");
     Ok((records, token))
+}
+
+/// Replaces the id of a TTL's lease, which a reshard changes.
+pub fn portable(record: Record) -> Record {
+    let is_ttl = record.lease != LeaseId::NONE && record.lease.shard().is_none();
+    Record { lease: if is_ttl { LeaseId::NONE.next() } else { record.lease }, ..record }
 }
 
 /// Nodes may be unavailable, but no history is compacted during a run.
@@ -128,7 +134,7 @@ impl WatchCopy {
         assert!(before < Some(revision), "watches: {shard} sent {revision} after {before:?}");
         for change in &set.changes {
             let key = &change.key;
-            let reported = change.before.as_ref().and_then(|before| before.record());
+            let reported = change.before.as_ref().and_then(|before| before.record()).map(portable);
             let had = self.records.get(key).cloned();
             assert_eq!(
                 reported, had,
@@ -141,7 +147,7 @@ impl WatchCopy {
             let mut after = after.clone();
             after.value = after.value.or(had.map(|record| record.value));
             let record = after.record().expect("an unchanged value already exists");
-            self.records.insert(key.clone(), record);
+            self.records.insert(key.clone(), portable(record));
         }
     }
 

@@ -60,6 +60,7 @@ pages! {
     signing: "docs/operations/signing.md", &counter();
     backup: "docs/operations/backup.md", &nodes(3, "");
     point_in_time_recovery: "docs/operations/point-in-time-recovery.md", &nodes(3, "");
+    reshard: "docs/operations/reshard.md", &nodes(3, "");
     scaling: "docs/operations/scaling.md", &nodes(3, "");
 }
 

@@ -205,7 +205,8 @@ async fn placement_drains_a_removed_node_and_fills_a_new_one() {
     cluster.stop_node(1).await;
     let any = ([127, 0, 0, 1], 0).into();
     let ticket: Ticket = cluster.ticket().parse().unwrap();
-    let joined = join::join(&cluster.directory(5), any, &ticket, Default::default()).await.unwrap();
+    let joined =
+        join::join(&cluster.directory(5), any, &ticket, Default::default(), None).await.unwrap();
     assert_eq!(joined.node().id(), id(6), "node IDs are never reused");
     operator.admin().rebalance().await.unwrap();
     let info = settled(&operator).await;

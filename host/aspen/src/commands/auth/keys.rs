@@ -12,10 +12,11 @@ use crate::failure::Failure;
 /// Returns the text of a ticket.
 pub fn ticket(
     cluster: u128,
-    nodes: Vec<PeerAddr>,
+    mut nodes: Vec<PeerAddr>,
     secret: Option<Secret>,
     relay: Option<&Relay>,
 ) -> Result<String, Failure> {
+    nodes.truncate(aspen_net::limits::TICKET_NODES_MAX);
     let ticket = Ticket::new(cluster, nodes, secret);
     ticket.map(|ticket| ticket.with_relay(relay.cloned()).to_string()).map_err(Failure::other)
 }

@@ -1,0 +1,355 @@
+//! Changes of the shard count in combination with the other features. Faults during a reshard are
+//! left to the simulator.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use aspen_backup::{Files, FollowOptions, Keys, Restorable};
+use aspen_client::{
+    Client, ConsumerOptions, ErrorKind, FirstRun, Invocation, Item, KeyRange, Lease, QuotaLimit,
+    ReadAt, Retention, ScanOptions, Val, WatchFrom, ttl,
+};
+use aspen_core::placement::{Reshard, ReshardPhase};
+use aspen_node::Timing;
+use aspen_tables::guest::Operation::{Insert, NextId};
+use aspen_tables::schema::Schema;
+use aspen_tests::cluster::Cluster;
+use aspen_tests::guests::component;
+use aspen_tests::tables::{self, INDEXES, ITEM, audit, execute, row, schema, shop};
+use futures::future::{join_all, try_join_all};
+
+use crate::tenants::{tenant, until};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Grows, shrinks, and then reuses the emptied Raft groups.
+const COUNTS: [u16; 3] = [5, 2, 4];
+
+async fn start(nodes: u16) -> (Cluster, Client) {
+    let cluster = Cluster::with_shards(nodes, 1, Timing::default()).await;
+    let client = cluster.client().await;
+    (cluster, client)
+}
+
+async fn job(client: &Client) -> Reshard {
+    client.admin().reshard_progress().await.unwrap().unwrap().job
+}
+
+/// Reshards with a new client, so that the test's clients must discover the change.
+async fn reshard(cluster: &Cluster, shards: u16) {
+    let client = cluster.client().await;
+    client.admin().reshard(shards).await.unwrap();
+    until("the reshard ends", async || !job(&client).await.is_running()).await;
+    assert_eq!(job(&client).await.phase, ReshardPhase::Done);
+    assert_eq!(client.router().shards(), shards);
+    client.close().await;
+}
+
+async fn all(client: &Client) -> Vec<Item> {
+    client.scan_all(KeyRange::all(), ScanOptions::default()).await.unwrap()
+}
+
+async fn fill(client: &Client, prefix: &str, keys: u32) {
+    try_join_all((0..keys).map(|it| client.put(format!("{prefix}{it}"), "1"))).await.unwrap();
+}
+
+/// Returns the number of keys that the first node stores, including hidden ones.
+async fn stored(client: &Client) -> u64 {
+    client.admin().status().await.remove(0).1.unwrap().shards.iter().map(|it| it.keys).sum()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_call_fails_and_each_is_applied_once() {
+    let (cluster, client) = start(3).await;
+    client.functions().upload("bank", component("bank")).await.unwrap();
+    for account in 0..8 {
+        let args = [account.to_string().as_str().into(), Val::U64(1 << 20)];
+        client.call("bank", "open", format!("account/{account}"), &args).await.unwrap();
+    }
+    let is_done = AtomicBool::new(false);
+    let work = async |account: u64| {
+        let (from, to) = (account.to_string(), ((account + 1) % 8).to_string());
+        let args = [from.as_str().into(), to.as_str().into(), Val::U64(1)];
+        let mut turns = 0;
+        let mut revision = Default::default();
+        while !is_done.load(Relaxed) {
+            turns += 1;
+            client.call("bank", "transfer", format!("account/{from}"), &args).await.unwrap();
+            let written = client.put(&from, "x").await.unwrap();
+            assert_eq!(written.version.get(), turns);
+            assert!(std::mem::replace(&mut revision, written.revision) < written.revision);
+            assert_eq!(client.get(&from).await.unwrap().unwrap().version, written.version);
+            let accounts = client.scan_all(KeyRange::prefix("account/"), ScanOptions::default());
+            assert_eq!(accounts.await.unwrap().len(), 8);
+        }
+        turns
+    };
+    let operate = async {
+        for shards in COUNTS {
+            reshard(&cluster, shards).await;
+        }
+        is_done.store(true, Relaxed);
+    };
+    let (turns, ()) = tokio::join!(join_all((0..8).map(work)), operate);
+    for account in 0..8 {
+        let record = client.get(format!("account/{account}")).await.unwrap().unwrap();
+        let balance = (1 << 20) + turns[(account + 7) % 8] - turns[account];
+        assert_eq!(record.value.as_bytes(), balance.to_le_bytes());
+    }
+    assert!(client.admin().verify().await.unwrap().iter().all(|it| it.is_equal()));
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn records_move_unchanged_without_a_change_log_and_survive_a_restart() {
+    let (mut cluster, client) = start(1).await;
+    client.admin().set_retention(Retention { ms: 0, bytes: 0 }).await.unwrap();
+    fill(&client, "k", 5_000).await;
+    let before = all(&client).await;
+    let plan = client.admin().plan_reshard(5).await.unwrap();
+    assert_eq!((plan.keys, plan.moving_keys), (5_000, 4_000));
+    assert_eq!(client.admin().reshard_progress().await.unwrap(), None);
+    for shards in COUNTS {
+        reshard(&cluster, shards).await;
+        assert!(all(&client).await == before);
+        assert_eq!(stored(&client).await, 5_000);
+        let logs = client.admin().change_logs().await.unwrap();
+        assert!(logs.iter().all(|(_, log)| !log.retention.is_on() && log.hold.is_none()));
+        cluster.stop_node(0).await;
+        cluster.start_node(0).await;
+    }
+    assert!(all(&cluster.client().await).await == before);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn tables_keep_their_indexes_totals_sequences_and_copies() {
+    for replicated in [false, true] {
+        let (cluster, client) = start(1).await;
+        let schema = Schema { replicated, ..schema(1, &INDEXES) };
+        client.functions().upload(ITEM, tables::component(&schema)).await.unwrap();
+        let insert = |id, code| execute(&client, id, Insert, row(id, "red", Some(code), id));
+        let mut numbers = vec![];
+        for (first, shards) in (0..).step_by(10).zip(COUNTS) {
+            try_join_all((first..first + 10).map(|id| insert(id, id))).await.unwrap();
+            reshard(&cluster, shards).await;
+            assert_eq!(audit(&client).await.unwrap().len(), first as usize + 10);
+            let error = insert(99, first).await.unwrap_err();
+            assert!(error.to_string().contains("unique index by_code"), "{error}");
+            let next = execute(&client, 1, NextId, vec![shop(1).into()]).await.unwrap();
+            assert!(!numbers.contains(&next), "{next} is issued twice");
+            numbers.push(next);
+        }
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn timers_leases_ttls_and_idempotency_keys_follow_their_keys() {
+    let (cluster, client) = start(1).await;
+    client.functions().upload("probe", component("probe")).await.unwrap();
+    let once = async |key: &str| {
+        client.with_idempotency_key(key).unwrap().put(format!("once/{key}"), "1").await.unwrap()
+    };
+    let mut before = vec![];
+    for number in 0..12 {
+        let key = format!("{{{number}}}");
+        let (args, later) =
+            ([key.as_str().into(), 0u32.into(), false.into()], FirstRun::After(1 << 30));
+        client.timers().set("probe", &key, "ring", &args, later, None).await.unwrap();
+        client.put_expiring(format!("{key}ttl"), "1", ttl(HOUR)).await.unwrap();
+        let lease = client.leases().grant(&key, HOUR).await.unwrap();
+        // The other leases get their first key afterward.
+        if number % 2 == 0 {
+            client.put_expiring(format!("{key}held"), "1", lease.into()).await.unwrap();
+        }
+        before.push((lease, once(&key).await, key));
+    }
+    for shards in COUNTS {
+        reshard(&cluster, shards).await;
+        for (lease, reply, key) in &before {
+            client.leases().keep_alive(*lease).await.unwrap();
+            assert_eq!(once(key).await, *reply);
+        }
+        assert_eq!(client.timers().list(Default::default(), 99).await.unwrap().len(), 12);
+    }
+    for (lease, _, key) in before {
+        client.put_expiring(format!("{key}held"), "2", lease.into()).await.unwrap();
+        assert_eq!(client.leases().revoke(lease).await.unwrap(), 1);
+        assert!(client.timers().cancel("probe", &key).await.unwrap());
+        let record = client.get(format!("{key}ttl")).await.unwrap().unwrap();
+        let shard = client.router().shard(key.as_bytes());
+        let (now, leases) = client.leases().list(shard, Default::default()).await.unwrap();
+        let left = leases.iter().find(|it| it.lease == record.lease).unwrap().due.since(now);
+        assert!((3_000_000..=3_600_000).contains(&left), "{left}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn stopped_consumer_and_live_query_miss_nothing() {
+    let (cluster, client) = start(1).await;
+    client.functions().upload("bank", component("bank")).await.unwrap();
+    let balance = |amount: u64| client.put("account/ada", amount.to_le_bytes());
+    balance(0).await.unwrap();
+    let query = Invocation::new("bank", "balance", &["ada".into()]);
+    let mut live = Invocation { key: Some("account/ada".into()), ..query }.subscribe(&client);
+    assert_eq!(live.recv().await.unwrap().value, Some(Val::U64(0)));
+    let options = ConsumerOptions::default()
+        .from(WatchFrom::Start)
+        .takeover_timeout(Duration::from_millis(300));
+    let mut versions = BTreeMap::new();
+    let mut consume = async |count| {
+        let mut consumer = client.consumer("c", KeyRange::prefix("k"), options.clone()).unwrap();
+        for _ in 0..count {
+            let change = consumer.recv().await.unwrap().changes[0].clone();
+            let version = versions.entry(change.key).or_insert(0);
+            *version += 1;
+            assert_eq!(change.after.unwrap().version.get(), *version);
+            consumer.commit(client.transaction()).await.unwrap();
+        }
+    };
+    fill(&client, "k", 10).await;
+    consume(4).await;
+    for shards in COUNTS {
+        reshard(&cluster, shards).await;
+        fill(&client, "k", 10).await;
+        balance(shards.into()).await.unwrap();
+        while live.recv().await.unwrap().value != Some(Val::U64(shards.into())) {}
+    }
+    for count in [6, 15, 15] {
+        consume(count).await;
+    }
+    assert_eq!(Vec::from_iter(versions.into_values()), [4; 10]);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn quotas_hold_and_only_an_administrator_reshards() {
+    let (cluster, client) = start(1).await;
+    let limit = Some(QuotaLimit { keys: Some(3), bytes: None });
+    for tag in 0..6 {
+        client.admin().set_quota(&format!("{{{tag}}}*").parse().unwrap(), limit).await.unwrap();
+        fill(&client, &format!("{{{tag}}}"), 3).await;
+    }
+    for shards in COUNTS {
+        reshard(&cluster, shards).await;
+        for tag in 0..6 {
+            let refused = client.put(format!("{{{tag}}}more"), "1").await.unwrap_err();
+            assert_eq!(refused.kind(), ErrorKind::ResourceExhausted, "{refused}");
+        }
+        let quotas = client.admin().quotas().await.unwrap();
+        assert_eq!(Vec::from_iter(quotas.iter().map(|it| it.used.keys)), [3; 6]);
+    }
+    let other = tenant(&cluster, &client, "other", &["observe"]).await.client;
+    assert_eq!(other.admin().reshard(1).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn reads_from_before_the_switch_are_refused() {
+    let (cluster, client) = start(1).await;
+    fill(&client, "k", 20).await;
+    let time = client.watermark(KeyRange::all()).await.unwrap().time;
+    reshard(&cluster, 3).await;
+    let old = client.scan_all(KeyRange::all(), ScanOptions::default().at(ReadAt::Time(time))).await;
+    let error = old.unwrap_err();
+    assert!(
+        error.kind() == ErrorKind::Compacted && error.to_string().contains("reshard"),
+        "{error}"
+    );
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn lease_with_keys_of_several_shards_is_named_before_anything_changes() {
+    let (cluster, client) = start(1).await;
+    let lease @ Lease { id, .. } = client.leases().grant("k", HOUR).await.unwrap();
+    for number in 0..20 {
+        client.put_expiring(format!("k{number}"), "1", lease.into()).await.unwrap();
+    }
+    let error = client.admin().reshard(4).await.unwrap_err();
+    assert!(error.to_string().contains(&format!("lease {id}")), "{error}");
+    assert_eq!(client.admin().reshard_progress().await.unwrap(), None);
+    client.leases().revoke(lease).await.unwrap();
+    reshard(&cluster, 4).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn job_waits_for_a_lost_shard_and_can_be_canceled() {
+    let mut cluster = Cluster::with_replicas(3, 3, 1, Timing::default()).await;
+    let client = cluster.client().await;
+    // The copy takes many steps, so that the node stops before the switch.
+    let value = vec![7; 100 << 10];
+    try_join_all((0..300).map(|it| client.put(format!("k{it}"), &value))).await.unwrap();
+    client.admin().reshard(6).await.unwrap();
+    cluster.stop_node(2).await;
+    client.admin().cancel_reshard().await.unwrap();
+    let refused = client.admin().reshard(6).await.unwrap_err();
+    assert!(refused.to_string().contains("has not ended"), "{refused}");
+    cluster.start_node(2).await;
+    until("the job is undone", async || job(&client).await.phase == ReshardPhase::Canceled).await;
+    assert_eq!(client.router().shards(), 3);
+    client.delete("k1").await.unwrap();
+    reshard(&cluster, 6).await;
+    assert_eq!(all(&client).await.len(), 299);
+    assert_eq!(
+        client.admin().cancel_reshard().await.unwrap_err().kind(),
+        ErrorKind::FailedPrecondition
+    );
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn continuous_backup_restores_both_sides_of_a_switch_that_it_missed() {
+    let (cluster, client) = start(1).await;
+    let files = Files::new(&cluster.dir.path().join("backup"), Keys::default());
+    let every = Duration::from_millis(50);
+    let options = FollowOptions { every, base_interval: HOUR, keep: None, rate: None };
+    let now = async || client.watermark(KeyRange::all()).await.unwrap().time;
+    let follow_until = async |is_saved: &dyn Fn() -> bool| {
+        let saved = until("the backup catches up", async || is_saved());
+        aspen_backup::follow(&client, &files, options, saved, |_| {}).await.unwrap();
+    };
+    follow_until(&|| Restorable::find(&files, None).is_ok()).await;
+    let mut leases = vec![];
+    for number in 0..12 {
+        client.put_expiring(format!("ttl{number}"), "1", ttl(HOUR)).await.unwrap();
+        leases.push(client.leases().grant(format!("held{number}"), HOUR).await.unwrap());
+        client.put_expiring(format!("held{number}"), "1", leases[number].into()).await.unwrap();
+    }
+    let before = now().await;
+    reshard(&cluster, 4).await;
+    client.put("later", "1").await.unwrap();
+    let after = now().await;
+    follow_until(&|| {
+        Restorable::find(&files, None).is_ok_and(|it| it.time() > after && !it.spans_reshard())
+    })
+    .await;
+    for (at, (time, shards)) in
+        [(Some(before), 1), (Some(after), 4), (None, 4)].into_iter().enumerate()
+    {
+        let point = Restorable::find(&files, time).unwrap();
+        assert_eq!(point.shards(), shards);
+        let keeps_ids = !point.spans_reshard();
+        let store = aspen_node::open_sharded(cluster.dir.path().join(at.to_string()), shards);
+        let store = store.await.unwrap();
+        point.restore(store.node(), true, drop).await.unwrap();
+        let restored = store.client();
+        assert_eq!(all(&restored).await.len(), 24 + usize::from(shards > 1));
+        let lists =
+            restored.router().all().map(|it| restored.leases().list(it, Default::default()));
+        let lists = try_join_all(lists).await.unwrap();
+        assert_eq!(
+            Vec::from_iter(lists.iter().flat_map(|it| &it.1).map(|it| it.ttl_ms)),
+            [3_600_000; 24]
+        );
+        for lease in leases.iter().filter(|_| keeps_ids) {
+            assert_eq!(restored.leases().revoke(*lease).await.unwrap(), 1);
+        }
+        store.close().await;
+    }
+    cluster.stop().await;
+}
