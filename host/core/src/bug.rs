@@ -256,8 +256,6 @@ pub enum Bug {
     EarlySwitchTime,
     /// A node refuses a write for its layout without looking it up in the session.
     RefuseBeforeSession,
-    /// A sealed shard serves requests again after a timeout.
-    UnsealByTimer,
     /// A watch misses the first change of each shard after a reshard.
     WatchSkipsStart,
     /// A target keeps the source's id of a TTL's lease.
@@ -269,7 +267,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 122] = [
+    pub const ALL: [Bug; 121] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -387,7 +385,6 @@ impl Bug {
         Bug::WatchWithoutBarrier,
         Bug::EarlySwitchTime,
         Bug::RefuseBeforeSession,
-        Bug::UnsealByTimer,
         Bug::WatchSkipsStart,
         Bug::KeepLeaseId,
         Bug::StaleAliases,

@@ -69,8 +69,13 @@ impl<'a> Attack<'a> {
     /// changes.
     pub async fn run(mut self, client: &Client) {
         let until = Instant::now() + self.plan.work;
+        if self.plan.reshards {
+            // A reshard starts only while all nodes are up.
+            sleep(Duration::from_secs(1)).await;
+        }
         while Instant::now() < until {
-            let calm = self.plan.calm.mul_f64(rand::random_range(0.0..1.0));
+            let longest = if self.plan.reshards { 2.0 } else { 1.0 };
+            let calm = self.plan.calm.mul_f64(rand::random_range(0.0..longest));
             let next = (Instant::now() + calm).min(until);
             self.heal_until(next).await;
             if !self.plan.faults.is_empty() && next < until {

@@ -26,11 +26,12 @@ const REQUEST_WAIT: Duration = Duration::from_secs(2);
 pub async fn reshard_repeatedly(site: &Site<'_>, client: &Client) {
     let Site { cluster, trace, until, .. } = site;
     loop {
-        pause(1_000).await;
+        pause(300).await;
         if Instant::now() >= *until {
             return;
         }
-        let shards = rand::random_range(1..=SHARDS_MAX);
+        let current = cluster.map().placement.router().map_or(1, |it| it.shards());
+        let shards = 1 + (current + rand::random_range(0..SHARDS_MAX - 1)) % SHARDS_MAX;
         // The request is refused while a node is down or another job runs.
         let started = timeout(REQUEST_WAIT, client.admin().reshard(shards)).await;
         if !started.is_ok_and(|plan| plan.is_ok_and(|plan| !plan.nodes.is_empty())) {
@@ -43,11 +44,24 @@ pub async fn reshard_repeatedly(site: &Site<'_>, client: &Client) {
             let canceled = timeout(REQUEST_WAIT, client.admin().cancel_reshard()).await;
             trace.event(format_args!("  cancel: {canceled:?}"));
         }
+        let has_stragglers = rand::random_bool(0.5);
         while running(cluster).is_some() && Instant::now() < *until {
-            sleep(Duration::from_millis(50)).await;
+            if has_stragglers {
+                delay_some_messages(cluster).await;
+            }
+            pause(50).await;
         }
         cluster.map().placement.reshard.iter().for_each(|job| trace.event(format_args!("  {job}")));
     }
+}
+
+/// Delays a link's messages for a moment, so that they arrive after their retries. This holds back
+/// one shard's switch, and delivers steps that are long outdated.
+async fn delay_some_messages(cluster: &SimCluster) {
+    let [from, to] = [(); 2].map(|()| rand::random_range(1..=cluster.initial_members));
+    cluster.slow_link(from, to, Duration::from_millis(rand::random_range(300..4_000)));
+    sleep(Duration::from_millis(10)).await;
+    cluster.slow_link(from, to, Duration::ZERO);
 }
 
 fn running(cluster: &SimCluster) -> Option<Reshard> {

@@ -19,7 +19,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Counts the restarts of one operation.
 #[derive(Default)]
 pub(crate) struct Reroutes {
-    since: Option<Instant>,
+    /// The latest known layout, and when the operation was first rerouted by it.
+    since: Option<(LayoutId, Instant)>,
     /// True if an abandoned attempt has had an effect.
     is_partial: bool,
 }
@@ -32,7 +33,9 @@ impl Reroutes {
             return false;
         }
         self.is_partial |= error.is_partial();
-        self.since.get_or_insert_with(Instant::now).elapsed() < client.link().timeout()
+        let layout = client.router().layout();
+        self.since.take_if(|(known, _)| *known != layout);
+        self.since.get_or_insert((layout, Instant::now())).1.elapsed() < client.link().timeout()
     }
 }
 

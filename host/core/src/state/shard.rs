@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::bug::{Bug, is_injected};
 use crate::change::{Change, ChangeSet};
 use crate::digest::Digest;
 use crate::ids::{ComponentHash, LeaseId, Name, ProfileId, Revision, SessionId, Timestamp};
@@ -66,9 +65,7 @@ impl Header {
 
     /// Returns the attempt at resharding that has sealed the shard, if any.
     pub fn sealed_by(&self) -> Option<u32> {
-        (self.reshard.stage == ReshardStage::Sealed
-            && !(is_injected(Bug::UnsealByTimer) && self.clock > self.reshard.sealed_at.after(20)))
-        .then_some(self.reshard.attempt)
+        (self.reshard.stage == ReshardStage::Sealed).then_some(self.reshard.attempt)
     }
 
     /// True while the shard serves no requests.

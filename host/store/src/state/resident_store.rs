@@ -125,7 +125,7 @@ fn load_leases(db: &Connection) -> Result<Leases, StateFileError> {
     while let Some(row) = rows.next()? {
         let key = Key::new(blob(row, 0)?).map_err(corrupt)?;
         let lease = LeaseId::new(number(row, 1)?);
-        if leases.get(lease).is_none() {
+        if !leases.is_stored(lease) {
             return Err(StateFileError::Content { what: "a key's lease" });
         }
         leases.attach(lease, &key);

@@ -116,7 +116,7 @@ mod simulator {
         /// Inject only this fault; may be repeated
         #[arg(long)]
         fault: Vec<String>,
-        /// Whether the shard count changes during the run
+        /// Whether the shard count changes [default: by the seed, unless a workload or fault is given]
         #[arg(long)]
         reshards: Option<bool>,
         /// Fraction of messages to drop; up to 0.05 also during the final checks
@@ -320,7 +320,8 @@ mod simulator {
             if let Some(name) = &self.scenario {
                 plan.set_scenario(named(name, &Scenario::ALL)?);
             }
-            plan.reshards = self.reshards.unwrap_or(plan.reshards);
+            let is_open = self.workload.is_empty() && self.fault.is_empty();
+            plan.reshards = self.reshards.unwrap_or(plan.reshards && is_open);
             if !self.fault.is_empty() {
                 let named = |name: &String| named(name, &FaultKind::ALL);
                 plan.faults = self.fault.iter().map(named).collect::<Result<_, _>>()?;

@@ -8,6 +8,7 @@ use aspen_client::{
     WatchOptions, WatchToken,
 };
 use aspen_core::change::ChangeSet;
+use aspen_core::placement::is_shared_key;
 use aspen_protocol::ErrorReply;
 
 use crate::sim::site::Worker;
@@ -45,9 +46,17 @@ pub async fn back_up(worker: Worker) {
     worker.log(format_args!("{compared} restore points compared"));
 }
 
+/// A reshard adds and removes the keys that every shard has without logging that. A restore
+/// rebuilds them from those of shard 0.
+fn is_compared(key: &Key) -> bool {
+    !is_shared_key(key.as_bytes())
+}
+
 async fn scan(worker: &Worker, time: Timestamp) -> Result<Vec<Item>, Error> {
     let options = ScanOptions::default().at(ReadAt::Time(time));
-    worker.client.scan_all(KeyRange::all(), options).await
+    let mut items = worker.client.scan_all(KeyRange::all(), options).await?;
+    items.retain(|item| is_compared(&item.key));
+    Ok(items)
 }
 
 /// Starts or resumes a backup, and checks several points in time.
@@ -92,7 +101,7 @@ impl Backup {
     fn as_of(&self, time: Timestamp) -> BTreeMap<Key, Record> {
         let mut records = self.records.clone();
         let sets = self.changes.iter().filter(|set| set.time <= time);
-        for change in sets.flat_map(|set| &set.changes) {
+        for change in sets.flat_map(|set| &set.changes).filter(|it| is_compared(&it.key)) {
             let Some(mut after) = change.after.clone() else {
                 records.remove(&change.key);
                 continue;
