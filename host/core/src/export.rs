@@ -10,14 +10,18 @@ use crate::codec::encoded_len;
 use crate::entry::{Aliases, Import, SentPage, Settings};
 use crate::ids::{LeaseId, ShardId};
 use crate::key::{Key, KeyRange};
-use crate::limits::{RESHARD_PAGE_BYTES, RESHARD_PAGE_KEYS};
+use crate::limits::{RESHARD_EXPORT_PAGES, RESHARD_PAGE_BYTES, RESHARD_PAGE_KEYS};
 use crate::placement::{LayoutChange, tag_hash};
 use crate::state::{Header, LeaseImage, Leases, Resharding, Resident};
 use crate::view::{Alias, HostError, Record, View};
 
 /// The records that each target needs.
 #[derive(Debug, Default)]
-pub struct Export(pub BTreeMap<ShardId, Import>);
+pub struct Export {
+    /// Each target's last page, and its size in bytes.
+    open: BTreeMap<ShardId, (Import, usize)>,
+    full: Vec<(ShardId, Import)>,
+}
 
 /// The wanted records among the next keys after the cursor.
 pub(crate) struct ExportPage {
@@ -26,19 +30,27 @@ pub(crate) struct ExportPage {
 }
 
 impl ExportPage {
-    pub fn read(view: &dyn View, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Self, HostError> {
+    /// Visits up to `pages` pages. `copies` returns how many times a key is wanted.
+    pub fn read(
+        view: &dyn View,
+        pages: usize,
+        copies: impl Fn(&[u8]) -> usize,
+    ) -> Result<Self, HostError> {
         let range = KeyRange { start: Resharding::cursor(view)?, ..KeyRange::backed_up() };
         let mut records = vec![];
         let mut page = SentPage { next: None, keys: 0 };
         let mut bytes = 0;
         view.scan_stored(&range, false, &mut |key, record| {
-            if page.keys as usize >= RESHARD_PAGE_KEYS || bytes >= RESHARD_PAGE_BYTES {
+            if page.keys as usize >= pages * RESHARD_PAGE_KEYS
+                || bytes >= pages * RESHARD_PAGE_BYTES
+            {
                 page.next = Some(key.to_vec().into());
                 return false;
             }
             page.keys += 1;
-            bytes += key.len() + record.value.as_bytes().len();
-            if is_wanted(key) {
+            let copies = copies(key);
+            bytes += copies.max(1) * size(key, Some(&record));
+            if copies > 0 {
                 records.extend(Key::new(key).map(|key| (key, record)));
             }
             true
@@ -48,20 +60,22 @@ impl ExportPage {
 }
 
 impl Export {
-    /// Reads the next page of the source's scan.
+    /// Reads the next pages of the source's scan.
     pub fn of_page(
         view: &dyn View,
         header: &Header,
         change: &LayoutChange,
     ) -> Result<(Self, SentPage), HostError> {
-        let moves = |key: &[u8]| !change.copies(header.reshard.shard, key).is_empty();
-        let ExportPage { records, page } = ExportPage::read(view, moves)?;
+        let copies = |key: &[u8]| change.copies(header.reshard.shard, key).len();
+        let ExportPage { records, page } = ExportPage::read(view, RESHARD_EXPORT_PAGES, copies)?;
         let mut export = Self::default();
-        records.into_iter().for_each(|(key, it)| export.add(header, change, &key, Some(it)));
+        for (key, record) in records {
+            export.add(header, change, &key, Some(record));
+        }
         Ok((export, page))
     }
 
-    /// Reads the first of `keys`, up to a page. Also returns how many that is.
+    /// Reads the first of `keys`, up to the same limit. Also returns how many that is.
     pub fn of_keys(
         view: &dyn View,
         header: &Header,
@@ -71,41 +85,69 @@ impl Export {
         let mut export = Self::default();
         let mut bytes = 0;
         let mut count = 0;
-        while let Some(key) = keys.get(count).filter(|_| bytes < RESHARD_PAGE_BYTES) {
-            let record = view.get(key)?;
-            bytes +=
-                key.as_bytes().len() + record.as_ref().map_or(0, |it| it.value.as_bytes().len());
-            export.add(header, change, key, record);
+        while let Some(key) =
+            keys.get(count).filter(|_| bytes < RESHARD_EXPORT_PAGES * RESHARD_PAGE_BYTES)
+        {
+            bytes += export.add(header, change, key, view.get(key)?);
             count += 1;
         }
         Ok((export, count))
     }
 
-    fn add(&mut self, header: &Header, change: &LayoutChange, key: &Key, record: Option<Record>) {
+    /// Returns the total size of the key's copies.
+    fn add(
+        &mut self,
+        header: &Header,
+        change: &LayoutChange,
+        key: &Key,
+        record: Option<Record>,
+    ) -> usize {
         let source = header.reshard.shard;
+        let size = size(key.as_bytes(), record.as_ref());
+        let mut total = 0;
         for (target, copy) in change.copies(source, key.as_bytes()) {
-            let new = || Import { source, as_of: header.revision, ..Import::default() };
+            let new = || (Import { source, as_of: header.revision, ..Import::default() }, 0);
             // A lease has one shard, so it cannot cover a key that is on all of them.
             let lease = |it: &Record| if copy == *key { it.lease } else { LeaseId::NONE };
             let record = record.as_ref().map(|it| Record { lease: lease(it), ..it.clone() });
-            self.0.entry(target).or_insert_with(new).records.push((copy, record));
+            let (import, bytes) = self.open.entry(target).or_insert_with(new);
+            import.records.push((copy, record));
+            *bytes += size;
+            total += size;
+            if import.records.len() >= RESHARD_PAGE_KEYS || *bytes >= RESHARD_PAGE_BYTES {
+                self.full.extend(self.open.remove(&target).map(|(import, _)| (target, import)));
+            }
         }
+        total
+    }
+
+    fn imports(&mut self) -> impl Iterator<Item = &mut Import> {
+        self.open.values_mut().map(|it| &mut it.0).chain(self.full.iter_mut().map(|it| &mut it.1))
+    }
+
+    /// Returns the entries to propose, each with its target.
+    pub fn into_imports(self) -> impl Iterator<Item = (ShardId, Import)> {
+        self.full.into_iter().chain(self.open.into_iter().map(|(target, it)| (target, it.0)))
     }
 
     /// True if a record has a TTL, so that [`Self::add_leases`] is needed.
-    pub fn has_ttls(&self) -> bool {
-        self.0.values().any(|import| private_leases(&import.records).next().is_some())
+    pub fn has_ttls(&mut self) -> bool {
+        self.imports().any(|import| private_leases(&import.records).next().is_some())
     }
 
     /// Adds the leases that implement the records' TTLs.
     pub fn add_leases(&mut self, leases: &Leases) {
-        for import in self.0.values_mut() {
+        for import in self.imports() {
             let images = private_leases(&import.records).filter_map(|lease| leases.get(lease));
             let origin = |it: &LeaseImage| it.anchor.or(Some(it.lease.on(import.source).get()));
             import.leases = images.map(|it| LeaseImage { anchor: origin(it), ..*it }).collect();
             import.leases.sort_by_key(|image| image.lease);
         }
     }
+}
+
+fn size(key: &[u8], record: Option<&Record>) -> usize {
+    key.len() + record.map_or(0, |it| it.value.as_bytes().len())
 }
 
 fn private_leases(records: &[(Key, Option<Record>)]) -> impl Iterator<Item = LeaseId> {

@@ -448,9 +448,13 @@ pub const READ_CACHE_BYTES_MAX: usize = 320 << 20;
 /// Maximum number of keys for which a function's metrics count conflicts.
 pub const FUNCTION_HOT_KEYS_MAX: usize = 16;
 
-/// Maximum number of keys that one step of a reshard visits. Applying it delays the shard's other
+/// Maximum number of keys that one entry of a reshard visits. Applying it delays the shard's other
 /// writes by a few milliseconds. The simulator has too few keys to fill a page of the normal size.
-pub const RESHARD_PAGE_KEYS: usize = if cfg!(madsim) { 8 } else { 2048 };
+pub const RESHARD_PAGE_KEYS: usize = if cfg!(madsim) { 4 } else { 2048 };
 
-/// Size in bytes at which a step of a reshard ends. The last record may exceed it.
+/// Number of pages that a source reads and sends per round trip. A busy cluster has slow round trips,
+/// and with fewer pages, its clients could add keys faster than they are copied.
+pub const RESHARD_EXPORT_PAGES: usize = if cfg!(madsim) { 3 } else { 16 };
+
+/// Size in bytes at which a page of a reshard ends. The last record may exceed it.
 pub const RESHARD_PAGE_BYTES: usize = 512 << 10;

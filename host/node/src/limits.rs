@@ -727,6 +727,12 @@ pub const RESHARD_PAUSE_MAX: Duration = Duration::from_secs(4);
 /// Timeout for one step of a reshard, which sends up to a few megabytes.
 pub const RESHARD_STEP_WAIT: Duration = Duration::from_secs(10);
 
+/// Maximum size of the change sets whose keys one step of a reshard sends.
+pub const RESHARD_CHANGES_BYTES: usize = 16 << 20;
+
+/// Number of pages that a reshard deletes from a shard per round trip.
+pub const RESHARD_SWEEP_PAGES: usize = 8;
+
 /// Delay before a reshard continues after a failure.
 pub const RESHARD_RETRY: Duration = Duration::from_millis(500);
 

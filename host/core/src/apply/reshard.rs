@@ -199,7 +199,8 @@ fn sweep<S: State>(state: &mut S) -> Result<bool, HostError> {
     let Header { router, reshard: Resharding { shard, is_scanned, .. }, .. } = state.header();
     if !is_scanned && !is_injected(Bug::NoSweep) {
         let own = Ownership { router, shard };
-        let ExportPage { records, page } = ExportPage::read(state, |key| !own.has(key))?;
+        let ExportPage { records, page } =
+            ExportPage::read(state, 1, |key| usize::from(!own.has(key)))?;
         for (key, record) in records {
             state.resident_mut().leases.detach(record.lease, &key);
             import::replace_hidden(state, &key, Some(record), None)?;

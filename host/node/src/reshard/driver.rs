@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::limits::{
     LEADER_RETRY, OPERATION_ROUND_TRIPS, RECONCILE_INTERVAL, RESHARD_CATCH_UP_STEPS,
     RESHARD_NODES_PER_COPY, RESHARD_PAUSE_MAX, RESHARD_PAUSE_MIN, RESHARD_RETRY, RESHARD_STEP_WAIT,
+    RESHARD_SWEEP_PAGES,
 };
 use crate::peer::{LeaderReply, LeaderRequest, ReshardError, ReshardReply, ReshardRequest};
 use crate::placement::update_map;
@@ -237,7 +238,8 @@ impl Driver<'_> {
         loop {
             let _turn = self.scans.acquire().await;
             let started = Instant::now();
-            if self.step(shard, ReshardStep::Sweep).await? {
+            let steps = (0..RESHARD_SWEEP_PAGES).map(|_| self.step(shard, ReshardStep::Sweep));
+            if try_join_all(steps).await?.contains(&true) {
                 return Ok(());
             }
             sleep(started.elapsed()).await;

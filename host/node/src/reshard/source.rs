@@ -22,7 +22,7 @@ use aspen_protocol::{ErrorReply, ReshardStatus};
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{CHANGES_READ_BYTES, POLL_INTERVAL, RESHARD_STEP_WAIT};
+use crate::limits::{POLL_INTERVAL, RESHARD_CHANGES_BYTES, RESHARD_STEP_WAIT};
 use crate::peer::{ReshardError, ReshardReply, ReshardRequest};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, synced_leader};
@@ -58,12 +58,12 @@ pub async fn status(
     Resharding { shard, plan }: Resharding,
 ) -> Result<ReshardStatus, ErrorReply> {
     let replica = synced_leader(node, shard).await?;
-    let bytes = replica.reader.used_bytes();
+    let bytes = replica.reader.record_bytes();
     let status = replica.reader.inspect(move |_, resident, header| {
         let leases = &resident.leases;
         Ok(ReshardStatus {
             keys: header.keys,
-            bytes: bytes.saturating_sub(resident.change_log.status().bytes),
+            bytes,
             leases: leases.len() as u64,
             split_lease: plan.and_then(|change| export::split_lease(leases, &change, shard)),
             progress: header.reshard,
@@ -123,7 +123,7 @@ impl Source<'_> {
         let shard = replica.id;
         let mut bytes = 0;
         let collect = move |keys: &mut BTreeSet<Key>, set: &ChangeSet| {
-            let has_capacity = bytes <= CHANGES_READ_BYTES && set.layout().is_none();
+            let has_capacity = bytes <= RESHARD_CHANGES_BYTES && set.layout().is_none();
             bytes += set.bytes();
             let changed = set.changes.iter().map(|it| &it.key).filter(|_| has_capacity);
             keys.extend(
@@ -163,7 +163,8 @@ impl Source<'_> {
             });
             export = add.await.map_err(self.failed())?;
         }
-        let imports = export.0.into_iter().map(|(target, import)| {
+        // These have the same revision, so their order does not matter.
+        let imports = export.into_imports().map(|(target, import)| {
             propose(self.node, self.change, target, ReshardStep::Import(import))
         });
         try_join_all(imports).await.map(drop)

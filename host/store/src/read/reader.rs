@@ -165,6 +165,12 @@ impl StateReader {
         bytes.pages + bytes.changes
     }
 
+    /// Estimates the size that the records will have in the state file. About half of the unflushed
+    /// bytes are change sets.
+    pub fn record_bytes(&self) -> u64 {
+        self.shared.state_bytes().pages + self.unflushed_bytes() / 2
+    }
+
     /// Returns the size of the current snapshot file, excluding the change log segments that it
     /// shares with the state.
     pub fn snapshot_bytes(&self) -> u64 {
