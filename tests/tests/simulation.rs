@@ -318,7 +318,8 @@ fn simulation_finds_every_injected_bug() {
     println!("bugs ({}):", simulator.share.variable());
     let bugs = Bug::ALL.into_iter().enumerate();
     for (_, bug) in bugs.filter(|(place, _)| simulator.share.has(*place)) {
-        let args = format!("--bug {} {}", bug.name(), conditions(bug));
+        let conditions = reshard_conditions(bug).unwrap_or_else(|| conditions(bug).into());
+        let args = format!("--bug {} {conditions}", bug.name());
         let report = simulator.sweep(&args, BUG_SEEDS);
         let Some(failure) = report.failures.first() else {
             panic!("{} is not found by {} seeds", bug.name(), report.passed);
@@ -401,37 +402,34 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::IgnoreRollback => "--scenario rollback",
         Bug::IgnorePeerSpace => "--scenario space",
         Bug::UnboundedApplyLag | Bug::TransferBeforeApply => "--scenario lag",
-        _ => reshard_conditions(bug),
-    }
-}
-
-/// Returns the arguments for a bug that needs a reshard.
-fn reshard_conditions(bug: Bug) -> &'static str {
-    match bug {
-        Bug::LateImport | Bug::ImportAfterSwitch | Bug::SkipChanges => {
-            "--reshards true --workload counters --workload watches --loss 0.05"
-        }
-        Bug::OwnRevisions | Bug::ShowHidden | Bug::NoSweep | Bug::WatchWithoutBarrier => {
-            "--reshards true --workload watches"
-        }
-        Bug::KeepHorizon => "--reshards true --workload transactions --workload numbers",
-        Bug::ExpireWhenSealed => "--reshards true --workload leases --workload watches",
-        Bug::ReadWhenSealed => "--reshards true --workload registers --loss 0.05",
-        Bug::SwitchWithPrepares => "--reshards true --workload branches",
-        Bug::EarlySwitchTime => "--reshards true --workload pointintime --shards 3",
-        Bug::RefuseBeforeSession => "--reshards true --workload counters --loss 0.05",
-        Bug::UnsealByTimer => "--reshards true --workload counters --workload watches",
-        Bug::WatchSkipsStart => "--reshards true --workload watches",
-        Bug::KeepLeaseId => "--reshards true --workload watches --shards 4",
-        Bug::StaleAliases => "--reshards true --workload versions --shards 1",
-        Bug::UncountedImports => "--reshards true --workload quotas",
         _ => network_conditions(bug),
     }
 }
 
+/// Returns the arguments for a bug that needs a reshard. A job starts only while all nodes are up.
+fn reshard_conditions(bug: Bug) -> Option<String> {
+    let workload = match bug {
+        Bug::LateImport | Bug::ImportAfterSwitch | Bug::SkipChanges | Bug::KeepLeaseId => "watches",
+        Bug::OwnRevisions | Bug::ShowHidden | Bug::NoSweep | Bug::ExpireWhenSealed => "watches",
+        Bug::WatchWithoutBarrier | Bug::WatchSkipsStart => "watches",
+        Bug::KeepHorizon => "transactions",
+        Bug::ReadWhenSealed | Bug::SwitchWithPrepares => "crossshard",
+        Bug::EarlySwitchTime => "pointintime",
+        Bug::RefuseBeforeSession => "counters",
+        Bug::StaleAliases => "versions",
+        Bug::UncountedImports => "quotas",
+        _ => return None,
+    };
+    Some(format!("--reshards true --fault clockjump --nodes 3 --workload {workload}"))
+}
+
 #[test]
 fn simulation_reshards_uphold_every_invariant() {
-    Simulator::build().must_pass(&["--reshards true"], CROSS_SHARD_SEEDS);
+    let simulator = Simulator::build();
+    simulator.must_pass(&["--reshards true"], CROSS_SHARD_SEEDS);
+    for args in [TABLES, IDEMPOTENCY, SUBSCRIPTIONS, QUERIES] {
+        simulator.must_pass(&["--reshards true", args], 1..4);
+    }
 }
 
 /// Returns the arguments for a bug that needs a particular network.

@@ -10,11 +10,13 @@ use aspen_client::{
     Client, ConsumerOptions, ErrorKind, FirstRun, Invocation, Item, KeyRange, Lease, QuotaLimit,
     ReadAt, Retention, ScanOptions, Val, WatchFrom, ttl,
 };
-use aspen_core::placement::{Reshard, ReshardPhase};
-use aspen_node::Timing;
+use aspen_core::placement::{PlacementChange, Reshard, ReshardPhase};
+use aspen_net::{Handler, Purpose};
+use aspen_node::{NodeHandler, Timing};
+use aspen_protocol::Request;
 use aspen_tables::guest::Operation::{Insert, NextId};
 use aspen_tables::schema::Schema;
-use aspen_tests::cluster::Cluster;
+use aspen_tests::cluster::{Cluster, to_node};
 use aspen_tests::guests::component;
 use aspen_tests::tables::{self, INDEXES, ITEM, audit, execute, row, schema, shop};
 use futures::future::{join_all, try_join_all};
@@ -263,7 +265,7 @@ async fn reads_from_before_the_switch_are_refused() {
 }
 
 #[tokio::test]
-async fn lease_with_keys_of_several_shards_is_named_before_anything_changes() {
+async fn lease_with_keys_of_several_shards_is_named_and_its_job_can_be_canceled() {
     let (cluster, client) = start(1).await;
     let lease @ Lease { id, .. } = client.leases().grant("k", HOUR).await.unwrap();
     for number in 0..20 {
@@ -272,33 +274,27 @@ async fn lease_with_keys_of_several_shards_is_named_before_anything_changes() {
     let error = client.admin().reshard(4).await.unwrap_err();
     assert!(error.to_string().contains(&format!("lease {id}")), "{error}");
     assert_eq!(client.admin().reshard_progress().await.unwrap(), None);
+
+    // The keys might also have been attached after the plan was checked.
+    let server = cluster.servers[0].as_ref().unwrap();
+    let start = to_node(&Request::Place(PlacementChange::Reshard { shards: 4 }));
+    NodeHandler(server.node().clone())
+        .handle(server.address().id.into(), Purpose::Client, start)
+        .await;
+    let progress = async || client.admin().reshard_progress().await.unwrap();
+    until("the job is blocked", async || {
+        progress().await.is_some_and(|it| it.job.problem.is_some())
+    })
+    .await;
+    let refused = client.admin().reshard(2).await.unwrap_err();
+    assert!(refused.to_string().contains("has not ended"), "{refused}");
+    client.admin().cancel_reshard().await.unwrap();
+    until("the job is undone", async || job(&client).await.phase == ReshardPhase::Canceled).await;
+    assert_eq!((client.router().shards(), stored(&client).await), (1, 20));
+
     client.leases().revoke(lease).await.unwrap();
     reshard(&cluster, 4).await;
-    cluster.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn job_waits_for_a_lost_shard_and_can_be_canceled() {
-    let mut cluster = Cluster::with_replicas(3, 3, 1, Timing::default()).await;
-    let client = cluster.client().await;
-    // The copy takes many steps, so that the node stops before the switch.
-    let value = vec![7; 100 << 10];
-    try_join_all((0..300).map(|it| client.put(format!("k{it}"), &value))).await.unwrap();
-    client.admin().reshard(6).await.unwrap();
-    cluster.stop_node(2).await;
-    client.admin().cancel_reshard().await.unwrap();
-    let refused = client.admin().reshard(6).await.unwrap_err();
-    assert!(refused.to_string().contains("has not ended"), "{refused}");
-    cluster.start_node(2).await;
-    until("the job is undone", async || job(&client).await.phase == ReshardPhase::Canceled).await;
-    assert_eq!(client.router().shards(), 3);
-    client.delete("k1").await.unwrap();
-    reshard(&cluster, 6).await;
-    assert_eq!(all(&client).await.len(), 299);
-    assert_eq!(
-        client.admin().cancel_reshard().await.unwrap_err().kind(),
-        ErrorKind::FailedPrecondition
-    );
+    assert_eq!(all(&client).await, []);
     cluster.stop().await;
 }
 

@@ -24,7 +24,7 @@ fn ok(text: &str) -> (i32, String) {
 fn process_readme_session_works() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("cluster");
-    let server = Server::start(&["dev", path(&dir), "--nodes", "3"]);
+    let server = Server::start(&["dev", path(&dir), "--nodes", "3", "--shards", "8"]);
     assert_eq!(run(&dir, &["put", "greeting", "hello"]), ok("version 1 at revision 1"));
     assert_eq!(run(&dir, &["get", "greeting"]), ok("hello"));
     let json = "{\"create_revision\":1,\"key\":\"greeting\",\"lease\":null,\"mod_revision\":1,\
@@ -60,7 +60,7 @@ fn process_readme_session_works() {
 fn process_route_prints_tag_hash_shard_and_leader() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
-    let server = Server::start(&["node", "--data", path(&dir), "--init"]);
+    let server = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "8"]);
     // The put waits for a leader to be elected, so the status that follows shows a leader.
     assert_eq!(run(&dir, &["put", "{07592}/total", "1"]).0, 0);
     let (code, text) = run(&dir, &["debug", "route", "{07592}/total"]);
@@ -80,7 +80,7 @@ fn process_route_prints_tag_hash_shard_and_leader() {
 }
 
 #[test]
-fn process_number_of_shards_is_bounded_and_fixed() {
+fn process_number_of_shards_is_bounded_and_not_changed_by_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
     let node = |args: &[&str]| {
@@ -98,6 +98,27 @@ fn process_number_of_shards_is_bounded_and_fixed() {
     check(&["--join", "aspen1xyz", "--shards", "3"], "cannot be used with");
     assert_eq!(node(&["--shards", "3"]), "");
     assert_eq!(node(&[]), "");
+}
+
+#[test]
+fn process_reshard_plans_runs_and_reports_as_text_and_json() {
+    let node = crate::txn::Node::start(1);
+    let reshard = |args: &[&str]| node.run(&[&["cluster", "reshard"], args].concat());
+    (0..8).for_each(|key| drop(node.ok(&["put", &key.to_string(), "v"])));
+    assert_eq!(reshard(&[]).1, "the cluster has 1 shard; no reshard is running");
+    let plan = reshard(&["4", "--plan"]).1;
+    assert!(plan.starts_with("from 1 to 4 shards: about 6 of 8 keys move"), "{plan}");
+    assert_eq!([reshard(&["0"]).0, reshard(&["--plan"]).0], [2, 2]);
+    assert_eq!(reshard(&["4"]).1, "the reshard from 1 to 4 shards is complete");
+    let (code, _, errors) = reshard(&["--cancel"]);
+    assert!(code != 0 && errors.contains("the shard count is 4"), "{errors}");
+    let json = r#"{"reshard":{"from":4,"phase":"done","problem":null,"to":2},"shards":2}"#;
+    assert_eq!(reshard(&["2", "--json"]).1, json);
+    let node = node.crash();
+    assert_eq!(node.ok(&["scan"]).lines().count(), 8);
+    let status = node.ok(&["status"]);
+    assert!(status.starts_with("cluster is healthy: nodes 1, shards 2"), "{status}");
+    node.ok(&["cluster", "verify"]);
 }
 
 #[test]

@@ -141,7 +141,7 @@ fn process_component_is_resolved_by_hash_prefix() {
 fn process_timeout_applies_to_the_whole_command() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("node");
-    let _server = Server::start(&["node", "--init", "--data", path(&dir)]);
+    let _server = Server::start(&["node", "--init", "--shards", "8", "--data", path(&dir)]);
     // Each part uploads quickly, but sending all the parts to eight shards takes seconds.
     let file = directory.path().join("large");
     std::fs::write(&file, guests::padded(&guests::component("echo"), 20 << 20)).unwrap();

@@ -1,0 +1,162 @@
+//! State machine tests for the steps of a reshard that arrive late, twice or out of order.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::unreachable,
+    reason = "a test fails by a panic, also in its helper functions"
+)]
+
+mod shard;
+
+use aspen_core::entry::{Command, Import, Outcome, ReshardStep, Settings};
+use aspen_core::ids::{LayoutId, LeaseId, Revision, ShardId, Timestamp, Version};
+use aspen_core::key::KeyRange;
+use aspen_core::placement::{LayoutChange, ShardRouter};
+use aspen_core::refusal::Refusal;
+use aspen_core::state::{Retention, State};
+use aspen_core::transaction::{Expiry, WriteOp};
+use aspen_core::view::{Record, View};
+use shard::{Shard, key, set, value_of};
+
+const DONE: Outcome = Outcome::Resharded { is_done: true, missing: None };
+const OVER: Outcome = Outcome::Refused(Refusal::ReshardOver);
+const SWITCH: ReshardStep =
+    ReshardStep::Switch { revision: Revision::new(100), time: Timestamp::new(5_000) };
+
+/// Shard 0 in the first attempt of a job.
+struct Job {
+    shard: Shard,
+    change: LayoutChange,
+    /// A key that shard 1 owns while there are two shards.
+    moving: String,
+}
+
+impl Job {
+    fn begin(from: u16, to: u16) -> Job {
+        let mut shard = Shard::of(from);
+        shard.run(Command::Retain(Retention { ms: 0, bytes: 0 }));
+        let to = ShardRouter::new(to).unwrap().with_layout(LayoutId::new(1));
+        let two = ShardRouter::new(2).unwrap();
+        let mut keys = (0..).map(|number: u32| number.to_string());
+        let moving = keys.find(|key| two.shard(key.as_bytes()).get() == 1).unwrap();
+        let mut job = Job { change: LayoutChange { from: shard.router, to }, shard, moving };
+        assert_eq!(job.step(ReshardStep::Begin { attempt: 1 }), DONE);
+        job
+    }
+
+    fn step(&mut self, step: ReshardStep) -> Outcome {
+        self.shard.entry(None, Command::Reshard(self.change, step.into()))
+    }
+
+    fn import(&mut self, revision: u64) -> Outcome {
+        let as_of = Revision::new(revision);
+        let record = Record {
+            value: value_of("v"),
+            version: Version::new(revision),
+            create_revision: Revision::new(1),
+            mod_revision: as_of,
+            lease: LeaseId::NONE,
+        };
+        let records = vec![(key(&self.moving), Some(record))];
+        self.step(ReshardStep::Import(Import {
+            source: ShardId::new(1),
+            as_of,
+            records,
+            leases: vec![],
+        }))
+    }
+
+    fn sweep(&mut self) {
+        while self.step(ReshardStep::Sweep) != DONE {}
+    }
+
+    /// Returns the number of keys that a scan returns, and the number that are stored.
+    fn keys(&self) -> (u64, u64) {
+        let mut visible = 0;
+        let mut count = |_: &[u8], _| {
+            visible += 1;
+            true
+        };
+        self.shard.model.scan(&KeyRange::all(), false, &mut count).unwrap();
+        (visible, self.shard.model.header().keys)
+    }
+}
+
+#[test]
+fn late_import_never_replaces_a_newer_record() {
+    let mut job = Job::begin(2, 1);
+    assert_eq!([job.import(7), job.import(7), job.import(6)], [DONE, DONE, OVER]);
+    assert_eq!(job.keys(), (0, 1));
+    job.step(ReshardStep::Seal { attempt: 1 });
+    job.step(SWITCH);
+    assert_eq!((job.keys(), job.shard.numbers(&job.moving)), ((1, 1), Some([7, 1, 7])));
+    job.shard.router = job.change.to;
+    job.shard.transact(vec![], vec![set(&job.moving, "new")]);
+    assert_eq!(
+        [job.import(8), job.step(SWITCH), job.step(ReshardStep::Cancel)],
+        [OVER, DONE, DONE]
+    );
+    job.sweep();
+    assert_eq!(job.shard.numbers(&job.moving), Some([8, 1, 101]));
+}
+
+#[test]
+fn canceled_job_deletes_its_copies_and_cannot_begin_again() {
+    let mut job = Job::begin(2, 1);
+    job.import(7);
+    job.step(ReshardStep::Cancel);
+    assert_eq!(job.keys(), (0, 1));
+    job.sweep();
+    assert_eq!([job.step(ReshardStep::Begin { attempt: 2 }), job.import(8)], [OVER, OVER]);
+    assert_eq!(job.keys(), (0, 0));
+}
+
+#[test]
+fn only_a_later_attempt_ends_a_pause() {
+    let mut job = Job::begin(1, 2);
+    let expiry = Expiry::After(10);
+    job.shard.transact(
+        vec![],
+        vec![WriteOp::Set { key: key(&job.moving), value: value_of("v"), expiry }],
+    );
+    job.step(ReshardStep::Seal { attempt: 1 });
+    job.shard.clock += 60_000;
+    job.step(ReshardStep::Begin { attempt: 1 });
+    let write = |job: &mut Job| job.shard.transact(vec![], vec![set("k", "v")]);
+    assert_eq!(write(&mut job), Outcome::Refused(Refusal::Sealed));
+    job.step(ReshardStep::Begin { attempt: 2 });
+    assert_eq!(job.step(ReshardStep::Seal { attempt: 1 }), OVER);
+    assert!(matches!(write(&mut job), Outcome::Committed { .. }));
+    assert_eq!(job.keys(), (2, 2), "a TTL does not run during the pause");
+}
+
+#[test]
+fn source_answers_a_repeated_write_after_its_key_has_moved() {
+    let mut job = Job::begin(1, 2);
+    let write = vec![set(&job.moving, "v")];
+    let first = job.shard.transact(vec![], write.clone());
+    job.step(ReshardStep::Seal { attempt: 1 });
+    job.step(SWITCH);
+    assert_eq!(job.keys(), (0, 1));
+    job.sweep();
+    job.shard.sequence -= 1;
+    assert_eq!(job.shard.transact(vec![], write.clone()), first);
+    let current = job.change.to.layout();
+    assert_eq!(
+        job.shard.transact(vec![], write),
+        Outcome::Refused(Refusal::WrongLayout { current })
+    );
+    assert_eq!(job.keys(), (0, 0));
+}
+
+#[test]
+fn settings_of_an_abandoned_attempt_are_refused() {
+    let mut job = Job::begin(2, 1);
+    job.step(ReshardStep::Begin { attempt: 2 });
+    job.step(ReshardStep::Seal { attempt: 2 });
+    let settings = |attempt| {
+        ReshardStep::Settings(Settings { sealed_by: Some(attempt), ..Settings::default() })
+    };
+    assert_eq!([job.step(settings(1)), job.step(settings(2))], [OVER, DONE]);
+}
