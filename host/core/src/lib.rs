@@ -48,9 +48,9 @@
 //! map), **epoch** (the map's version).
 //!
 //! **Resharding.** **Layout** (a shard count, and a number that is never reused), **source** and
-//! **target** (the shards that keys leave and arrive at), **hidden record** (one that a shard stores
-//! but does not own), **seal** (stops a shard from serving), **switch** (the change of layout on
-//! all shards), **sweep** (deletes hidden records).
+//! **target** (the shards that keys leave and arrive at), **hidden record** (one that a shard
+//! stores but does not own), **seal** (stops a shard from serving), **switch** (the change of
+//! layout on all shards), **sweep** (deletes hidden records).
 //!
 //! **Log.** **Entry** (one element of a shard's log), **command** (the operation in an entry),
 //! **outcome** (the result of an entry), **refusal** (the outcome of a rejected command), **entry

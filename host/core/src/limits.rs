@@ -236,8 +236,8 @@ pub const SHARDS_MAX: u16 = 256;
 /// needs about three more for its requests, log and flushes. More shards only make smaller batches.
 pub const CORES_PER_SHARD: usize = 4;
 
-/// Maximum number of shards that a new cluster gets by default. Scans and cross-shard calls cost more
-/// with each shard, and a reshard can add more.
+/// Maximum number of shards that a new cluster gets by default. Scans and cross-shard calls cost
+/// more with each shard, and a reshard can add more.
 pub const DEFAULT_SHARDS_MAX: u16 = 8;
 
 /// Maximum number of reads by a call that may cross shards: gets, scans and scanned keys. Each is
@@ -452,8 +452,8 @@ pub const FUNCTION_HOT_KEYS_MAX: usize = 16;
 /// writes by a few milliseconds. The simulator has too few keys to fill a page of the normal size.
 pub const RESHARD_PAGE_KEYS: usize = if cfg!(madsim) { 4 } else { 2048 };
 
-/// Number of pages that a source reads and sends per round trip. A busy cluster has slow round trips,
-/// and with fewer pages, its clients could add keys faster than they are copied.
+/// Number of pages that a source reads and sends per round trip. A busy cluster has slow round
+/// trips, and with fewer pages, its clients could add keys faster than they are copied.
 pub const RESHARD_EXPORT_PAGES: usize = if cfg!(madsim) { 3 } else { 16 };
 
 /// Size in bytes at which a page of a reshard ends. The last record may exceed it.

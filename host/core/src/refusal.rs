@@ -283,8 +283,8 @@ pub enum Refusal {
     ReshardOver,
     /// A schema change cannot start during a reshard.
     #[snafu(display(
-        "tables cannot change during a reshard: wait for it with `aspen cluster reshard`, or cancel \
-         it"
+        "tables cannot change during a reshard: wait for it with `aspen cluster reshard`, or \
+         cancel it"
     ))]
     Resharding,
 }

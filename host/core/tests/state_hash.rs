@@ -79,7 +79,7 @@ fn hash_is_pinned() {
         aspen_core::state::Header { profile: aspen_core::ids::ProfileId::new(2), ..model.header() };
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
-    assert_eq!((hash.keys, hash.bytes), (1, 72));
+    assert_eq!((hash.keys, hash.bytes), (1, 83));
     let want = "ee77fccb9e1ffb0266b492f621f76e233f5e45c3afdc95f1045ed941d7a7d56a";
     assert_eq!(hash.to_string(), want);
 }

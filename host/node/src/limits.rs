@@ -713,7 +713,7 @@ pub const LATE_HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(2);
 /// restart is usually faster.
 pub const OUTAGE_DELAY: Duration = Duration::from_secs(3);
 
-/// How long a request waits for a reshard's switch before its client is told to retry. It is shorter
+/// How long a request waits for a reshard's switch before its client must retry. It is shorter
 /// than a client's attempt timeout.
 pub const SEALED_WAIT: Duration = Duration::from_secs(1);
 
@@ -736,10 +736,10 @@ pub const RESHARD_SWEEP_PAGES: usize = 8;
 /// Delay before a reshard continues after a failure.
 pub const RESHARD_RETRY: Duration = Duration::from_millis(500);
 
-/// Number of nodes per shard that a reshard scans at a time. A scan pauses as long as it has run, so
-/// clients keep most of each node's time.
+/// Number of nodes per shard that a reshard scans at a time. A scan pauses as long as it has run,
+/// so clients keep most of each node's time.
 pub const RESHARD_NODES_PER_COPY: usize = 3;
 
-/// Maximum number of consecutive steps in which a reshard follows one shard's change log, before the
-/// other shards get a turn.
+/// Maximum number of consecutive steps in which a reshard follows one shard's change log, before
+/// the other shards get a turn.
 pub const RESHARD_CATCH_UP_STEPS: usize = 8;

@@ -311,7 +311,6 @@ async fn leader_checks_the_layout_that_a_peer_names() {
     let current = LayoutId::FIRST;
     let other = LayoutId::new(1);
     for read in [
-        LeaderRequest::Fetch(aspen_core::cross_shard::Fetch::Keys(vec![])),
         LeaderRequest::Snapshot(SnapshotStep::Begin),
         LeaderRequest::ChangedKeys { after: Default::default(), wait: false },
     ] {

@@ -149,8 +149,8 @@ impl<'a> Index<'a> {
     }
 }
 
-/// Returns the shard of each key. After a reshard, only keys that were always on the same shard have
-/// comparable revisions, so each such group of keys counts as one shard.
+/// Returns the shard of each key. After a reshard, only keys that were always on the same shard
+/// have comparable revisions, so each such group of keys counts as one shard.
 fn shards_of(history: &History, keys: &[&str]) -> Vec<u16> {
     let shard = |key: &str, shards: u16| {
         ShardRouter::new(shards).expect("a history has 1 to 256 shards").shard(key.as_bytes()).get()

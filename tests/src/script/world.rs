@@ -110,7 +110,8 @@ impl World {
     pub fn shard_of(&self, transact: &Transact) -> ShardId {
         let router = self.router();
         let mut operations = transact.operations().filter_map(|operation| operation.shard(&router));
-        let read = || transact.reads.iter().find_map(|read| read.shard(&router));
+        let lease = || transact.operations().find_map(|operation| operation.lease()?.shard());
+        let read = || transact.reads.iter().find_map(|read| read.shard(&router)).or_else(lease);
         operations.next().or_else(read).unwrap_or(ShardId::new(0))
     }
 

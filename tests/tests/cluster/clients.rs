@@ -146,6 +146,7 @@ fn about_the_cluster() -> Vec<Request> {
         Request::CallLogs { shard, after: LogIndex::new(0), of: None },
         Request::Statistics { shard },
         Request::Jobs { shard },
+        Request::Resharding { shard, plan: None },
         Request::Timers { shard, filter: Default::default(), after: None },
         Request::CatalogLog { shard, after: Default::default() },
         Request::Policy,

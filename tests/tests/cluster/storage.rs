@@ -163,7 +163,7 @@ async fn storage_development_cluster_keeps_its_topology() {
     let nodes = start(Some(3), None).await.err().unwrap().to_string();
     assert!(nodes.ends_with("has 2 nodes, not 3"), "{nodes}");
     let shards = start(None, Some(8)).await.err().unwrap().to_string();
-    assert!(shards.ends_with("was created with 1 shards, not 8"), "{shards}");
+    assert!(shards.contains("was created with 1 shards, not 8: start it without"), "{shards}");
     start(None, None).await.unwrap().stop().await;
     let dir = tempfile::tempdir().unwrap();
     for shards in [0, 257] {

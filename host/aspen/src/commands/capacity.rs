@@ -1,7 +1,7 @@
 //! Advice on the number of shards, for `aspen cluster doctor`.
 //!
-//! Guarantees that a reshard is not recommended for a shard that one tag saturates, because the keys
-//! of a tag always stay together. Out of scope: the nodes' CPU, memory and disks.
+//! Guarantees that a reshard is not recommended for a shard that one tag saturates, because the
+//! keys of a tag always stay together. Out of scope: the nodes' CPU, memory and disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -76,7 +76,8 @@ async fn busy_percent(client: &Client) -> BTreeMap<ShardId, u64> {
     busy
 }
 
-/// Samples the commits. This fails without the permission to read all keys, or without a change log.
+/// Samples the commits. This fails without the permission to read all keys, or without a change
+/// log.
 async fn commits(client: &Client) -> Result<BTreeMap<ShardId, Commits>, Error> {
     let mut watch = client.watch(KeyRange::all(), WatchOptions::default().keys_only(true)).await?;
     let mut all: BTreeMap<ShardId, Commits> = BTreeMap::new();

@@ -132,8 +132,8 @@ pub type Uploaded<'a, S> =
     &'a mut dyn FnMut(&mut S, &ComponentHash) -> Result<Option<Bytes>, HostError>;
 
 /// Replaces a range of aliases on a shard that serves no calls. Returns the first component that is
-/// neither stored nor `uploaded`; until it is, its aliases are stored without it. The catalog log is
-/// unchanged, because the cluster's aliases are.
+/// neither stored nor `uploaded`; until it is, its aliases are stored without it. The catalog log
+/// is unchanged, because the cluster's aliases are.
 pub fn import_aliases<S: State>(
     state: &mut S,
     page: &Aliases,

@@ -119,7 +119,7 @@ pub fn replace_hidden<S: State>(
     Ok(())
 }
 
-/// Stores a source's settings. The outcome tells whether all quotas are counted.
+/// Stores a source's settings. The outcome reports whether all quotas are counted.
 pub fn settings<S: State>(
     state: &mut S,
     context: &Context,

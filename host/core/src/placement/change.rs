@@ -292,7 +292,8 @@ impl Placement {
             ensure!(is_same, KnownKeySnafu { node: *node, address: &known.address });
             return Ok(*node);
         }
-        // A replacement joins before the old node leaves. Any other joining node keeps to the limit.
+        // A replacement joins before the old node leaves. Any other joining node keeps to the
+        // limit.
         ensure!(self.nodes.len() <= NODES_MAX, FullSnafu);
         let node = self.last_node.next();
         self.last_node = node;

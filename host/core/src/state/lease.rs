@@ -83,8 +83,8 @@ pub struct LeaseImage {
 }
 
 impl LeaseImage {
-    /// Returns the shard and the id that a moved private lease had at first. The change that set the
-    /// TTL names those.
+    /// Returns the shard and the id that a moved private lease had at first. The change that set
+    /// the TTL names those.
     pub fn origin(&self) -> Option<(ShardId, LeaseId)> {
         let named = LeaseId::new(self.anchor.filter(|_| self.is_private)?);
         let shard = named.shard()?;

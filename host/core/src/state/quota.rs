@@ -9,8 +9,8 @@
 //! for any other prefix is split evenly among all shards, because shards do not know each other's
 //! usage. Quotas are held in memory; [`Quotas::take_changes`] returns the changes to persist.
 //!
-//! During a reshard, a quota also counts the keys that the shard will own ([`NextUsage`]), so that it
-//! is enforced without interruption.
+//! During a reshard, a quota also counts the keys that the shard will own ([`NextUsage`]), so that
+//! it is enforced without interruption.
 //!
 //! A quota on a whole tag, `{TAG}*` or `{TAG}/*`, also covers the rows with that tag in all tables.
 //! Out of scope: rejecting writes (`apply/quotas.rs`).

@@ -227,6 +227,7 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         ),
         (Request::Components, vec![]),
         (Request::Jobs { shard }, vec![]),
+        (Request::Resharding { shard, plan: None }, vec!["observe"]),
         (Request::Describe { component: "shop".parse().unwrap() }, vec!["call:shop:sell"]),
         (Request::History { name: name("shop") }, vec!["deploy:shop"]),
         (Request::Component { component: hash(), offset: 0 }, vec!["backup"]),

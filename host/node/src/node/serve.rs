@@ -205,8 +205,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Checks the batch's layout and returns its router. Returns `None` if the batch needs no check,
-    /// or if the check is left to apply.
+    /// Checks the batch's layout and returns its router. Returns `None` if the batch needs no
+    /// check, or if the check is left to apply.
     fn check_layout(&self) -> Result<Option<ShardRouter>, ErrorReply> {
         let shard = self
             .routed_shard()

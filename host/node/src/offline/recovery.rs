@@ -144,8 +144,8 @@ pub async fn recover(
     Ok(Recovered { cluster, router, shards, policy, policy_as_of, doubts, unreadable })
 }
 
-/// Returns the latest layout that the map or any shard has reached, and switches the other shards to
-/// it. A reshard that has not got that far needs no cleanup, because its copies are hidden.
+/// Returns the latest layout that the map or any shard has reached, and switches the other shards
+/// to it. A reshard that has not got that far needs no cleanup, because its copies are hidden.
 fn switch_all(
     shards: &mut [RecoveredShard],
     map: Placement,

@@ -8,7 +8,8 @@
 //! Clients pull each page when they are ready, which provides backpressure. Any sufficiently fresh
 //! replica can respond. Guarantees that there are no gaps between pages, even if the client resumes
 //! on another replica. A request reads the changes under the layout that it names, which may be an
-//! earlier one; the last page names the next layout. Out of scope: merging shards (`aspen_client::Watch`).
+//! earlier one; the last page names the next layout. Out of scope: merging shards
+//! (`aspen_client::Watch`).
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Checks that a read names the shard's layout, and that the shard owns what it reads.
 //!
-//! Guarantees that a misrouted read fails instead of reporting its keys as absent, and that a sealed
-//! shard serves no read: another shard may already own its keys. The entry points for clients and
-//! peers call [`check_layout`] before and after a read. Layout numbers only increase, so every view
-//! and placement map that the read used in between had the named layout.
+//! Guarantees that a misrouted read fails instead of reporting its keys as absent, and that a
+//! sealed shard serves no read: another shard may already own its keys. The entry points for
+//! clients and peers call [`check_layout`] before and after a read. Layout numbers only increase,
+//! so every view and placement map that the read used in between had the named layout.
 //!
 //! Out of scope: writes, which apply checks after the session lookup, and the keys that a function
 //! reads, which the function runtime checks.

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Guarantees that a shard is unsealed only after the map has ruled out the attempt that sealed it,
-//! and switched only after the map has the new layout. The driver keeps no state, so the next leader
-//! simply starts another attempt. Out of scope: the work on each shard (`source.rs`).
+//! and switched only after the map has the new layout. The driver keeps no state, so the next
+//! leader simply starts another attempt. Out of scope: the work on each shard (`source.rs`).
 
 use std::sync::Weak;
 use std::time::Duration;

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! Guarantees that all change sets after a revision are returned in order with no gaps. Every
-//! change set names its predecessor, so gaps can be detected. A gap is an error unless it precedes the
-//! retention horizon. Readers that are caught up read only from memory. Out of scope: key filtering
-//! and response size (`aspen-node`).
+//! change set names its predecessor, so gaps can be detected. A gap is an error unless it precedes
+//! the retention horizon. Readers that are caught up read only from memory. Out of scope: key
+//! filtering and response size (`aspen-node`).
 
 use std::path::Path;
 

@@ -116,7 +116,8 @@ mod simulator {
         /// Inject only this fault; may be repeated
         #[arg(long)]
         fault: Vec<String>,
-        /// Whether the shard count changes [default: by the seed, unless a workload or fault is given]
+        /// Whether the shard count changes [default: by the seed, unless a workload or fault is
+        /// given]
         #[arg(long)]
         reshards: Option<bool>,
         /// Fraction of messages to drop; up to 0.05 also during the final checks
