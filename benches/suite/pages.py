@@ -275,8 +275,8 @@ def growth(results):
             for name, it in periods.items()))
     if run := results.get("scaling"):
         yield "## From 1 to 4 nodes"
-        yield ("Each node has {quota} cores, {warehouses} warehouses and {terminals} terminals. The "
-               "tables have {rows:,} rows.").format(**run)
+        yield ("Each node has {quota} cores, {warehouses} warehouses and {terminals} terminals. "
+               "The tables have {rows:,} rows.").format(**run)
         yield f"![{GROWTH_CAPTION}]({GROWTH_CHART})"
         yield table(["nodes", "transactions per second", "relative"], (
             [it["nodes"], number(it["rate"]), f"{it['rate'] / run['steps'][0]['rate']:.2f}x"]

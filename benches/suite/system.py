@@ -127,8 +127,8 @@ class Cgroup(contextlib.AbstractContextManager):
         except OSError as error:
             self.__exit__()
             raise Failure(
-                f"cannot limit a node's {controller}: {error}\nRun as root. On cgroup v2, also pass "
-                f"--cgroup with a cgroup that delegates {controller}, such as /sys/fs/cgroup."
+                f"cannot limit a node's {controller}: {error}\nRun as root. On cgroup v2, also "
+                f"pass --cgroup with a cgroup that delegates {controller}, such as /sys/fs/cgroup."
             ) from error
 
     def __exit__(self, *_):

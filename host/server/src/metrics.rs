@@ -14,7 +14,9 @@ use aspen_core::function::{FunctionStatistics, Histogram};
 use aspen_core::ids::{ShardId, Timestamp};
 use aspen_protocol::{ClientUsage, NodeActivity, NodeMetrics, ReplicaStatus};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text, text};
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeCounterValue, EncodeMetric, prometheus_text, text,
+};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::exemplar::Exemplar;
@@ -94,7 +96,7 @@ fn counters(
     out: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
-    values: impl IntoIterator<Item = (Labels, u64)>,
+    values: impl IntoIterator<Item = (Labels, impl EncodeCounterValue)>,
 ) -> fmt::Result {
     let mut family = out.encode_descriptor(name, help, None, MetricType::Counter)?;
     let mut each = values.into_iter();
@@ -206,10 +208,12 @@ impl Nodes {
         histograms(out, "watch_lag_seconds", help, each().map(|(of, it)| (of, &it.watch_lag)))?;
         let applying = each().flat_map(|(of, it)| {
             let labels = move |shard| with(of.clone(), "shard", shard_name(shard));
-            it.apply_micros.iter().map(move |(shard, micros)| (labels(*shard), *micros))
+            it.apply_micros
+                .iter()
+                .map(move |(shard, micros)| (labels(*shard), *micros as f64 / 1e6))
         });
-        let help = "Time spent applying entries. A shard is saturated at a million per second.";
-        counters(out, "replica_apply_microseconds", help, applying)?;
+        let help = "Time spent applying entries. A shard is saturated when its rate nears 1.";
+        counters(out, "replica_apply_seconds", help, applying)?;
         let mut gauge = |name, help, value: fn(&NodeActivity) -> f64| {
             gauges(out, name, help, each().map(|(of, it)| (of, value(it))))
         };
