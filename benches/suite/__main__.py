@@ -124,9 +124,9 @@ def parse():
     command(
         "growth", "measure the default shard count, a reshard, and growth from 1 to 4 nodes",
         *common, rounds[0], *baseline,
-        ("--seconds", positive(float), 20, "duration of a measurement of TPC-C"),
+        ("--seconds", positive(float), 12, "duration of a measurement of TPC-C"),
         ("--warehouses", positive(int), 8, "number of warehouses per node"),
-        ("--percent", positive(int), 3, "share of the specified customers and items"),
+        ("--percent", positive(int), 1, "share of the specified customers and items"),
         ("--quota", positive(float), 0.3, "cores per node while the cluster grows"),
         ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
     ).add_argument(

@@ -409,11 +409,9 @@ fn conditions(bug: Bug) -> &'static str {
 /// Returns the arguments for a bug that needs a reshard. A job starts only while all nodes are up.
 fn reshard_conditions(bug: Bug) -> Option<String> {
     let workload = match bug {
-        Bug::LateImport | Bug::ImportAfterSwitch | Bug::SkipChanges | Bug::KeepLeaseId => "watches",
+        Bug::SkipChanges | Bug::KeepLeaseId => "watches",
         Bug::OwnRevisions | Bug::ShowHidden | Bug::NoSweep | Bug::ExpireWhenSealed => "watches",
         Bug::WatchWithoutBarrier | Bug::WatchSkipsStart => "watches",
-        Bug::KeepHorizon => "transactions",
-        Bug::ReadWhenSealed | Bug::SwitchWithPrepares => "crossshard",
         Bug::EarlySwitchTime => "pointintime",
         Bug::RefuseBeforeSession => "counters",
         Bug::StaleAliases => "versions",

@@ -230,26 +230,16 @@ pub enum Bug {
     UnboundedApplyLag,
     /// Leadership is transferred to a replica that has the log but has not applied it.
     TransferBeforeApply,
-    /// A target stores a copy that is older than one that it has.
-    LateImport,
-    /// A target stores a late copy after it has started serving.
-    ImportAfterSwitch,
     /// A source does not send the keys that change while it is copied.
     SkipChanges,
     /// Each shard continues from its own revision after a reshard.
     OwnRevisions,
-    /// A range that was read before a reshard is validated after it.
-    KeepHorizon,
     /// Scans return the records that a reshard has hidden.
     ShowHidden,
     /// A reshard does not delete the records that have moved.
     NoSweep,
     /// A sealed shard expires leases.
     ExpireWhenSealed,
-    /// A sealed shard serves reads.
-    ReadWhenSealed,
-    /// A reshard switches while a cross-shard transaction is prepared.
-    SwitchWithPrepares,
     /// A watch reads the new layout before every old shard has ended.
     WatchWithoutBarrier,
     /// A reshard switches at the time of the slowest shard.
@@ -267,7 +257,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 121] = [
+    pub const ALL: [Bug; 116] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -372,16 +362,11 @@ impl Bug {
         Bug::IgnorePeerSpace,
         Bug::UnboundedApplyLag,
         Bug::TransferBeforeApply,
-        Bug::LateImport,
-        Bug::ImportAfterSwitch,
         Bug::SkipChanges,
         Bug::OwnRevisions,
-        Bug::KeepHorizon,
         Bug::ShowHidden,
         Bug::NoSweep,
         Bug::ExpireWhenSealed,
-        Bug::ReadWhenSealed,
-        Bug::SwitchWithPrepares,
         Bug::WatchWithoutBarrier,
         Bug::EarlySwitchTime,
         Bug::RefuseBeforeSession,

@@ -139,6 +139,8 @@ fn source_answers_a_repeated_write_after_its_key_has_moved() {
     job.step(ReshardStep::Seal { attempt: 1 });
     job.step(SWITCH);
     assert_eq!(job.keys(), (0, 1));
+    let horizon = job.shard.model.resident().tombstones.horizon();
+    assert_eq!(horizon.get(), 100, "ranges that were read before the switch conflict");
     job.sweep();
     job.shard.sequence -= 1;
     assert_eq!(job.shard.transact(vec![], write.clone()), first);

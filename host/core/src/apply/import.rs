@@ -33,7 +33,7 @@ pub fn records<S: State>(
         let [now, next] = [header.router, header.reshard.to].map(|it| it.shard(key.as_bytes()));
         now != context.shard && next == context.shard
     };
-    let is_late = *as_of < Resharding::imported(state, *source)? && !is_injected(Bug::LateImport);
+    let is_late = *as_of < Resharding::imported(state, *source)?;
     if is_late || !records.iter().all(|(key, _)| arrives(key)) {
         return Ok(Outcome::Refused(Refusal::ReshardOver));
     }

@@ -59,7 +59,7 @@ pub fn run<S: State>(
             update(state, |it| it.attempt = attempt);
         }
         ReshardStep::Begin { attempt } if is_open && attempt == current => {}
-        ReshardStep::Import(ref it) if is_open || is_injected(Bug::ImportAfterSwitch) => {
+        ReshardStep::Import(ref it) if is_open => {
             return import::records(state, context, it);
         }
         ReshardStep::Settings(ref it) if is_open && it.sealed_by == sealed_by => {
@@ -164,9 +164,7 @@ fn switch<S: State>(state: &mut S, change: LayoutChange, revision: Revision, tim
     leases.switch(&gone);
     quotas.end_reshard(Ownership { router: change.from, shard }, Some(attempt));
     // A range that was read under the old layout may have keys on a shard that it did not cover.
-    if !is_injected(Bug::KeepHorizon) {
-        tombstones.compact(revision);
-    }
+    tombstones.compact(revision);
     change_log.release(revision, header.clock);
     let is_logged = change_log.is_on();
     let layout = ShardLayout { router: change.to, revision, time };

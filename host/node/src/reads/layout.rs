@@ -28,8 +28,8 @@ pub fn check_layout(
     let router = header.map_or(mapped, |it| it.router);
     let newest = if router.layout() < mapped.layout() { mapped } else { router };
     let current = newest.layout();
-    let is_sealed = header.is_some_and(|it| it.is_sealed()) && !is_injected(Bug::ReadWhenSealed);
-    if current > layout && (router.layout() > layout || !is_injected(Bug::ReadWhenSealed)) {
+    let is_sealed = header.is_some_and(|it| it.is_sealed());
+    if current > layout {
         Err(ErrorReply::WrongLayout { current })
     } else if is_sealed || (router != mapped && current == layout && newest.has(shard)) {
         Err(ErrorReply::Deferred)

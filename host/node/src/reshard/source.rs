@@ -240,7 +240,7 @@ impl Source<'_> {
         let until = Instant::now() + RESHARD_STEP_WAIT;
         let has_prepares =
             || self.replica.reader.locks().all_prepared().any(|it| it.1.is_prepared());
-        while has_prepares() && !is_injected(Bug::SwitchWithPrepares) {
+        while has_prepares() {
             if Instant::now() >= until || self.header()?.sealed_by() != Some(attempt) {
                 return Err(ReshardError::Outdated);
             }
