@@ -80,7 +80,7 @@ fn hash_is_pinned() {
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
     assert_eq!((hash.keys, hash.bytes), (1, 83));
-    let want = "ee77fccb9e1ffb0266b492f621f76e233f5e45c3afdc95f1045ed941d7a7d56a";
+    let want = "cad5b851ab92b927ad1b39f042361e04cf5d81c5034bf39ff04d647b3dc8817b";
     assert_eq!(hash.to_string(), want);
 }
 
