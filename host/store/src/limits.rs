@@ -352,6 +352,11 @@ pub const ALARM_WASTE_DIVISOR: u64 = 16;
 /// the next checkpoint copies the remaining pages.
 pub const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
 
+/// Maximum time that a statement waits for a SQLite lock, after which the replica stops. A reader
+/// that begins during a commit takes the write lock to read the WAL index again. It holds the lock
+/// for microseconds, unless its thread is descheduled.
+pub const STATE_LOCK_WAIT: Duration = Duration::from_secs(60);
+
 /// Target size of the block of change sets that one index row refers to. Change log readers always
 /// load entire blocks.
 pub const CHANGE_ROW_BYTES: usize = 64 << 10;

@@ -8,7 +8,6 @@
 //! Out of scope: row contents (`meta.rs`, `records.rs`, `view.rs`, `resident_store.rs`).
 
 use std::path::Path;
-use std::time::Duration;
 
 use aspen_core::ids::Revision;
 use aspen_core::placement::ShardRouter;
@@ -19,7 +18,7 @@ use rusqlite::{Connection, FileControl, OpenFlags};
 use super::error::StateFileError;
 use super::meta::{CHANGE_LOG, HORIZON, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress, put};
 use super::vfs::{CHECKSUM_BYTES, PAGE_BYTES, checksum_vfs};
-use crate::limits::STATEMENTS_MAX;
+use crate::limits::{STATE_LOCK_WAIT, STATEMENTS_MAX};
 use crate::types::StoredMembership;
 
 /// "ASPN", which identifies the database to tools such as `file`.
@@ -142,8 +141,7 @@ fn connect(path: &Path, flags: OpenFlags) -> Result<Connection, StateFileError> 
     let path = Path::new(".").join(path);
     let flags = flags | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let db = Connection::open_with_flags_and_vfs(path, flags, checksum_vfs())?;
-    // Lock waits are unnecessary: there is one writer, and in WAL mode readers never block it.
-    db.busy_timeout(Duration::ZERO)?;
+    db.busy_timeout(STATE_LOCK_WAIT)?;
     db.set_prepared_statement_cache_capacity(STATEMENTS_MAX);
     db.pragma_update(None, "temp_store", "memory")?;
     Ok(db)

@@ -11,7 +11,6 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
@@ -38,7 +37,7 @@ use crate::files::{
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_WAIT, EXPIRED_CHANGE_SEGMENTS_MAX, FLUSH_CHARGE_BYTES,
     FLUSH_GROUP_KEYS, FLUSH_READ_AHEAD_KEYS, PROGRESS_COST_BYTES, PROGRESS_INSTRUCTIONS,
-    UNSYNCED_BYTES_MAX,
+    STATE_LOCK_WAIT, UNSYNCED_BYTES_MAX,
 };
 use crate::memtable::{ChangeBatches, Memtables, RecordCache, merge, prefetch_value};
 use crate::space::DiskSpace;
@@ -377,11 +376,10 @@ impl SqliteState {
     /// the checkpoint for too long.
     pub fn checkpoint(&mut self) -> Result<(), StateFileError> {
         self.begin_checkpoint(&IoThrottle::unlimited())?;
-        self.db.busy_timeout(CHECKPOINT_WAIT)?;
-        self.db.query_row("PRAGMA wal_checkpoint(FULL)", [], |_| Ok(()))?;
+        self.wal_checkpoint("FULL")?;
         self.end_checkpoint()?;
         if !self.is_checkpointing {
-            self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?;
+            self.wal_checkpoint("TRUNCATE")?;
         }
         if self.wal_bytes() == 0 {
             checkpoint_marker::remove(&self.file.path)?;
@@ -391,7 +389,13 @@ impl SqliteState {
             .expect("cannot copy the simulated files");
         // Readers may have prevented the checkpoint from truncating the WAL.
         self.checkpoint_at = self.wal_bytes() + CHECKPOINT_BYTES;
-        Ok(self.db.busy_timeout(Duration::ZERO)?)
+        Ok(())
+    }
+
+    fn wal_checkpoint(&self, mode: &str) -> rusqlite::Result<()> {
+        self.db.busy_timeout(CHECKPOINT_WAIT)?;
+        let done = self.db.query_row(&format!("PRAGMA wal_checkpoint({mode})"), [], |_| Ok(()));
+        self.db.busy_timeout(STATE_LOCK_WAIT).and(done)
     }
 
     fn begin_checkpoint(&mut self, throttle: &IoThrottle) -> Result<(), StateFileError> {
@@ -531,6 +535,27 @@ mod tests {
             (get(&state, "e"), get(&state, "later")),
             (Some(record(1 << 20)), Some(record(10)))
         );
+    }
+
+    /// The second connection stands for a reader that has found the WAL index in mid-update.
+    #[test]
+    fn storage_flush_waits_for_the_write_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = StateFile::new(dir.path(), 1);
+        schema::create(&file.path, &schema::tests::OWNER, Default::default()).unwrap();
+        let mut state = SqliteState::open(&file, false).unwrap();
+        for key in ["before a checkpoint", "after a checkpoint"] {
+            let other = schema::open(&file.path).unwrap();
+            other.execute_batch("BEGIN IMMEDIATE").unwrap();
+            let holder = std::thread::spawn(move || {
+                std::thread::sleep(3 * CHECKPOINT_WAIT);
+                drop(other);
+            });
+            state.write(&flush(&[(key, Some(record(10)))]), &IoThrottle::new()).unwrap();
+            holder.join().unwrap();
+            assert_eq!(get(&state, key), Some(record(10)));
+            state.checkpoint().unwrap();
+        }
     }
 
     #[test]
