@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::catalog::Functions;
 use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
+use super::changes::BY_KEY;
 use super::check::check_base;
 use super::create::{Fallback, create_with, in_background};
 use super::error::*;
@@ -439,8 +440,8 @@ impl Follower<'_> {
                 };
                 let entry = LeaseEntry::new(&lease, time);
                 file.lease_of(shard, &entry)?;
-                if let Some((shard, lease)) = lease.origin() {
-                    file.lease_of(shard, &LeaseEntry { lease, ..entry })?;
+                if let Some(hash) = lease.anchor.filter(|_| lease.is_private) {
+                    file.lease_of(BY_KEY, &LeaseEntry { lease: LeaseId::new(hash), ..entry })?;
                 }
             }
         }

@@ -22,7 +22,7 @@ use aspen_core::placement::ShardRouter;
 use aspen_core::state::LeaseImage;
 use aspen_core::view::Record;
 
-use super::changes::{SavedChange, SavedSet};
+use super::changes::{BY_KEY, SavedChange, SavedSet};
 use super::error::*;
 use super::hash::RecordsHash;
 use super::manifest::Totals;
@@ -140,6 +140,8 @@ pub struct Reader {
     /// The new cluster's starting counters.
     floors: Floors,
     leases: BTreeMap<(ShardId, LeaseId), LeaseEntry>,
+    /// The TTLs that a reshard has moved, by the hashes of their keys.
+    moved_ttls: HashMap<u64, LeaseEntry>,
     /// Keys whose lease or TTL expired shortly after the restore time, with their expiry times.
     ends: HashMap<Key, Timestamp>,
     /// The last lease number assigned on each shard.
@@ -170,6 +172,7 @@ impl Reader {
             is_same,
             floors,
             leases,
+            moved_ttls: HashMap::new(),
             ends,
             next_lease,
             renumbered,
@@ -260,7 +263,11 @@ impl Reader {
             let mut reader = PartReader::open(&self.restore_point.changes, part)?;
             while let Some((shard, lease)) = reader.lease_of()? {
                 let lease = self.as_of_time(lease, segment.until);
-                self.leases.insert(listed_as(shard, lease.lease), lease);
+                if shard == BY_KEY {
+                    self.moved_ttls.insert(lease.lease.get(), lease);
+                } else {
+                    self.leases.insert(listed_as(shard, lease.lease), lease);
+                }
             }
         }
         let shared = self.leases.iter().filter(|(_, lease)| self.is_same && !lease.is_private);
@@ -332,16 +339,16 @@ impl Reader {
     /// Returns a lease as of the restore time. A lease that began and ended between two listings
     /// appears in neither, so its duration is known only if its expiry deleted the key.
     fn lease(&self, shard: ShardId, key: &Key, lease: LeaseId) -> LeaseEntry {
+        let is_private = lease.shard().is_none();
         let ended = self.ends.get(key).map(|end| end.since(self.restore_point.time));
-        let left_ms = ended.unwrap_or(UNLISTED_MS).max(1);
-        let ended = LeaseEntry {
-            lease,
-            ttl_ms: left_ms,
-            left_ms,
-            is_private: lease.shard().is_none(),
-            owner: Owner::ADMIN,
+        let moved = || {
+            let found = self.moved_ttls.get(&LeaseImage::key_hash(key));
+            found.filter(|_| is_private && ended.is_none()).map(|it| LeaseEntry { lease, ..*it })
         };
-        self.leases.get(&listed_as(shard, lease)).copied().unwrap_or(ended)
+        let left_ms = ended.unwrap_or(UNLISTED_MS).max(1);
+        let unlisted =
+            LeaseEntry { lease, ttl_ms: left_ms, left_ms, is_private, owner: Owner::ADMIN };
+        self.leases.get(&listed_as(shard, lease)).copied().or_else(moved).unwrap_or(unlisted)
     }
 
     fn part(&mut self, shard: ShardId) -> &mut (RestoredPart, usize) {

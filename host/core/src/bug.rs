@@ -254,10 +254,38 @@ pub enum Bug {
     StaleAliases,
     /// A quota does not count the records that a target imports.
     UncountedImports,
+    /// A target stores a copy that is older than one that it has.
+    LateImport,
+    /// A target stores a late copy after it has started serving.
+    ImportAfterSwitch,
+    /// A source counts the writes during a copy as sent.
+    SentSkipsWrites,
+    /// A range that was read before a reshard is validated after it.
+    KeepHorizon,
+    /// Only the targets of a reshard reject the ranges that were read before it.
+    HorizonOnTargets,
+    /// A sealed shard serves reads.
+    ReadWhenSealed,
+    /// A sealed shard serves historical reads of times after the switch.
+    HistoryWhenSealed,
+    /// A shard serves historical reads of times before it owned the keys.
+    HistoryBeforeSwitch,
+    /// A node serves a client's read without checking its layout.
+    ReadWithoutLayout,
+    /// A sealed shard sends a write to the new layout without looking it up in the session.
+    RerouteWhenSealed,
+    /// A shard ends a long pause by itself.
+    UnsealByTimer,
+    /// A reshard switches while a cross-shard transaction is prepared.
+    SwitchWithPrepares,
+    /// A source keeps the timers that have moved.
+    TimerOnBoth,
+    /// A restarted replica routes by the shard count in its node's configuration.
+    ConfiguredRouter,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 116] = [
+    pub const ALL: [Bug; 130] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -374,6 +402,20 @@ impl Bug {
         Bug::KeepLeaseId,
         Bug::StaleAliases,
         Bug::UncountedImports,
+        Bug::LateImport,
+        Bug::ImportAfterSwitch,
+        Bug::SentSkipsWrites,
+        Bug::KeepHorizon,
+        Bug::HorizonOnTargets,
+        Bug::ReadWhenSealed,
+        Bug::HistoryWhenSealed,
+        Bug::HistoryBeforeSwitch,
+        Bug::ReadWithoutLayout,
+        Bug::RerouteWhenSealed,
+        Bug::UnsealByTimer,
+        Bug::SwitchWithPrepares,
+        Bug::TimerOnBoth,
+        Bug::ConfiguredRouter,
     ];
 
     /// Returns the name that the simulation's options use.

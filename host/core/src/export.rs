@@ -139,8 +139,7 @@ impl Export {
     pub fn add_leases(&mut self, leases: &Leases) {
         for import in self.imports() {
             let images = private_leases(&import.records).filter_map(|lease| leases.get(lease));
-            let origin = |it: &LeaseImage| it.anchor.or(Some(it.lease.on(import.source).get()));
-            import.leases = images.map(|it| LeaseImage { anchor: origin(it), ..*it }).collect();
+            import.leases = images.copied().collect();
             import.leases.sort_by_key(|image| image.lease);
         }
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use aspen_backup::{Files, FollowOptions, Keys, Restorable};
 use aspen_client::{
-    Client, ConsumerOptions, ErrorKind, FirstRun, Invocation, Item, KeyRange, Lease, QuotaLimit,
-    ReadAt, Retention, ScanOptions, Val, WatchFrom, ttl,
+    Client, ConsumerOptions, ErrorKind, Expiry, FirstRun, Invocation, Item, KeyRange, Lease,
+    QuotaLimit, ReadAt, Retention, ScanOptions, Val, WatchFrom, ttl,
 };
 use aspen_core::placement::{PlacementChange, Reshard, ReshardPhase};
 use aspen_net::{Handler, Purpose};
@@ -299,7 +299,7 @@ async fn lease_with_keys_of_several_shards_is_named_and_its_job_can_be_canceled(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn continuous_backup_restores_both_sides_of_a_switch_that_it_missed() {
+async fn continuous_backup_restores_both_sides_of_the_switches_that_it_missed() {
     let (cluster, client) = start(1).await;
     let files = Files::new(&cluster.dir.path().join("backup"), Keys::default());
     let every = Duration::from_millis(50);
@@ -317,6 +317,11 @@ async fn continuous_backup_restores_both_sides_of_a_switch_that_it_missed() {
         client.put_expiring(format!("held{number}"), "1", leases[number].into()).await.unwrap();
     }
     let before = now().await;
+    // These changes name lease ids that no listing has.
+    reshard(&cluster, 2).await;
+    for number in 0..12 {
+        client.put_expiring(format!("ttl{number}"), "2", Expiry::Keep).await.unwrap();
+    }
     reshard(&cluster, 4).await;
     client.put("later", "1").await.unwrap();
     let after = now().await;

@@ -31,9 +31,9 @@ pub fn records<S: State>(
     let header = state.header();
     let arrives = |key: &Key| {
         let [now, next] = [header.router, header.reshard.to].map(|it| it.shard(key.as_bytes()));
-        now != context.shard && next == context.shard
+        (now != context.shard || is_injected(Bug::ImportAfterSwitch)) && next == context.shard
     };
-    let is_late = *as_of < Resharding::imported(state, *source)?;
+    let is_late = *as_of < Resharding::imported(state, *source)? && !is_injected(Bug::LateImport);
     if is_late || !records.iter().all(|(key, _)| arrives(key)) {
         return Ok(Outcome::Refused(Refusal::ReshardOver));
     }
@@ -85,7 +85,13 @@ fn attach<S: State>(state: &mut S, key: &Key, lease: LeaseId, private: &[LeaseIm
     }
     let leases = &mut state.resident_mut().leases;
     match known {
-        Some(image) => leases.import(LeaseImage { lease: id, ..image }),
+        Some(image) => {
+            leases.import(LeaseImage {
+                lease: id,
+                anchor: Some(LeaseImage::key_hash(key)),
+                ..image
+            });
+        }
         None => leases.reserve(id, is_private, Owner::ADMIN),
     }
     leases.attach(id, key);

@@ -78,17 +78,15 @@ pub struct LeaseImage {
     /// Only this owner and administrators may renew or revoke the lease, or attach keys to it.
     pub owner: Owner,
     /// The tag hash that a reshard follows while the lease has no keys. A private lease that a
-    /// reshard has moved stores its [origin](Self::origin) here.
+    /// reshard has moved stores the [hash](Self::key_hash) of its key here.
     pub anchor: Option<u64>,
 }
 
 impl LeaseImage {
-    /// Returns the shard and the id that a moved private lease had at first. The change that set
-    /// the TTL names those.
-    pub fn origin(&self) -> Option<(ShardId, LeaseId)> {
-        let named = LeaseId::new(self.anchor.filter(|_| self.is_private)?);
-        let shard = named.shard()?;
-        Some((shard, LeaseId::new(named.get() - LeaseId::NONE.on(shard).get())))
+    /// Returns the SeaHash of a key. A backup finds the key's TTL by it, because a private lease
+    /// gets another id with every move, and the key's last change may name any of them.
+    pub fn key_hash(key: &Key) -> u64 {
+        seahash::hash(key.as_bytes())
     }
 
     fn is_hidden(&self) -> bool {
