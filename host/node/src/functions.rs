@@ -8,6 +8,7 @@ mod components;
 mod cross_shard_call;
 mod cross_shard_query;
 mod dependencies;
+mod descriptor_cache;
 mod group_commit;
 mod group_queues;
 mod guest_threads;

@@ -116,11 +116,12 @@ pub const WAITER_RETRY_WAIT: Duration = Duration::from_millis(100);
 /// How often younger attempts may block a single-shard request before all new ones wait for it.
 pub const LOCK_OVERTAKES_MAX: u32 = 2;
 
-/// How long a group waits for the decision on its predecessor, which on a local network takes less.
+/// How long a group waits at least for the decision on its predecessor. It waits longer if the last
+/// group was slow for another reason than the network.
 pub const GROUP_WAIT: Duration = Duration::from_millis(10);
 
-/// Like [`GROUP_WAIT`], under contention. The groups would run one after another anyway, and fewer,
-/// larger ones finish sooner.
+/// Like [`GROUP_WAIT`], under contention and on overloaded nodes. The groups would run one after
+/// another anyway, and fewer, larger ones finish sooner.
 pub const CONTENDED_GROUP_WAIT: Duration = Duration::from_millis(250);
 
 /// Maximum number of undecided groups in one coordinator's queue for one principal.
@@ -133,6 +134,12 @@ pub const CONTENDED_GROUPS: u32 = 4;
 /// Maximum number of runs of a call in one attempt. It runs again if it has read the time, and then
 /// a record that may be newer.
 pub const CALL_TIME_RUNS_MAX: usize = 8;
+
+/// Maximum number of table descriptors of other nodes' shards that a node caches for its calls.
+pub const CACHED_DESCRIPTORS_MAX: usize = 1024;
+
+/// The largest descriptor that is cached, so that the cache takes at most 16 MiB.
+pub const CACHED_DESCRIPTOR_BYTES_MAX: usize = 16 << 10;
 
 /// The number of threads for the first runs of cross-shard calls, and for cross-shard queries.
 pub const CALL_THREADS: usize = 16;
@@ -729,6 +736,13 @@ pub const RESHARD_STEP_WAIT: Duration = Duration::from_secs(10);
 
 /// Maximum size of the change sets whose keys one step of a reshard sends.
 pub const RESHARD_CHANGES_BYTES: usize = 16 << 20;
+
+/// A source that finds more unsent changes than this slows its clients, so that they write about
+/// this much during a step. The copy then gains on them, and the pause has little left to send.
+pub const RESHARD_BACKLOG_BYTES: usize = 4 << 20;
+
+/// The longest that one step of a reshard slows the clients. It is below their attempt timeout.
+pub const RESHARD_THROTTLE_MAX: Duration = Duration::from_secs(4);
 
 /// Number of pages that a reshard deletes from a shard per round trip.
 pub const RESHARD_SWEEP_PAGES: usize = 8;

@@ -254,6 +254,13 @@ pub const UNFLUSHED_CALL_TIME: Duration = Duration::from_secs(1);
 /// flushing it takes, so these flushes cost little throughput.
 pub const UNFLUSHED_CALL_TIME_PER_MIB: Duration = Duration::from_millis(500);
 
+/// The least function time between two such flushes, as a multiple of the last flush's duration. On
+/// a slow or throttled CPU, both take longer than the constants above assume.
+pub const UNFLUSHED_CALL_TIME_PER_FLUSH: u32 = 16;
+
+/// The most function time that [`UNFLUSHED_CALL_TIME_PER_FLUSH`] allows.
+pub const UNFLUSHED_CALL_TIME_MAX: Duration = Duration::from_secs(10);
+
 /// Number of keys in one sorted run of a memtable. Sorting a run blocks apply or a scan for tens of
 /// milliseconds, and a scan merges all runs: at most 20 in the largest memtable.
 pub const MEMTABLE_RUN_KEYS: usize = 131_072;

@@ -249,7 +249,7 @@ impl<'a> Requests<'a> {
                 (call, run)
             }))
         };
-        let state = ReadState::AtLeast(Default::default());
+        let state = ReadState::Any;
         let runs =
             with_shards(self.runner, self.replica, (slot, Some(permit)), state, work).await?;
         for (call, run) in runs.iter().filter_map(|(call, run)| Some((call, run.as_ref().ok()?))) {

@@ -104,9 +104,20 @@ async fn serve(runner: Arc<FunctionRunner>, id: QueueId) {
             let _ = running.send(waited);
             drop(permit);
         });
-        let contended = runner.node.timing().allow(CONTENDED_GROUP_WAIT, OPERATION_ROUND_TRIPS);
-        let ended = timeout(if reserves { contended } else { GROUP_WAIT }, ended).await;
+        let ended = timeout(group_wait(&runner, id, reserves), ended).await;
         has_queued = ended.map_or(reserves, |waited| waited.is_ok_and(|it| it > GROUP_WAIT));
+    }
+}
+
+/// Returns how long the next group waits for one that has just started. Groups overlap to hide the
+/// network's delay. On busy nodes they would only add entries to the queues that delay them.
+fn group_wait(runner: &FunctionRunner, id: QueueId, reserves: bool) -> Duration {
+    let network = runner.node.timing().allow(Duration::ZERO, OPERATION_ROUND_TRIPS);
+    let queued = runner.groups.last_duration(id).saturating_sub(network);
+    if reserves {
+        CONTENDED_GROUP_WAIT + network
+    } else {
+        (2 * queued).clamp(GROUP_WAIT, CONTENDED_GROUP_WAIT)
     }
 }
 
@@ -133,6 +144,7 @@ async fn commit(
     }
     let txn = TxnId { started: replica.now(), coordinator: shard, nonce: rand::random() };
     let guard = runner.attempts.begin(txn).await;
+    let started = Instant::now();
     // A retry queues behind the groups that are already running, unless it keeps conflicting.
     let priority = members[0].priority.filter(|_| members[0].conflicts > 2).unwrap_or(txn.started);
     let reserved = BTreeMap::new();
@@ -171,7 +183,7 @@ async fn commit(
         (pending, verdict)
     });
     let verdicts = verdicts.collect();
-    runner.groups.record(id, was_contended);
+    runner.groups.record(id, was_contended, started.elapsed());
     verdicts
 }
 
@@ -190,7 +202,12 @@ impl Attempt<'_> {
         loop {
             let (mut sequencer, revisions) = self.reserve().await;
             let calls = || members.iter().filter_map(|pending| pending.call.as_deref());
-            if calls().next().is_none() {
+            // Reading again would cost a round trip, only to find what the prepare finds anyway.
+            let is_remote = || {
+                let mut shards = members.iter().flat_map(|it| it.member.split.shards());
+                shards.any(|shard| node.replica(shard).is_none())
+            };
+            if calls().next().is_none() || (!reserves && is_remote() && are_independent(&members)) {
                 sequencer.excluded = members.iter().map(|it| sequencer.push(it).map(Ok)).collect();
                 return Ok((members, sequencer));
             }
@@ -293,6 +310,7 @@ impl Sequencer {
         for (key, revision) in &run.footprint.keys {
             if current.keys.get(key) != Some(revision) || self.group.has_written(key) {
                 pending.contention.count_key(key, 1);
+                reads.descriptors.remove(key);
             }
         }
         let is_late = self.micros > 2 * LOG_WORK.as_micros();
@@ -327,6 +345,17 @@ impl Sequencer {
     fn unresponsive_shard(&self, pending: &Pending) -> Option<ShardId> {
         pending.member.split.shards().find(|shard| self.unresponsive.contains(shard))
     }
+}
+
+/// True if no run has to be repeated for its time, or to see the writes of an earlier member.
+fn are_independent(members: &[Pending]) -> bool {
+    let mut earlier = LockSet::default();
+    members.iter().all(|pending| {
+        let locks = Vec::from_iter(pending.member.split.locks().map(|(_, locks)| locks));
+        let is_disjoint = locks.iter().all(|it| earlier.conflict(it).is_none());
+        earlier.writes.extend(locks.into_iter().flat_map(|it| it.writes));
+        is_disjoint && pending.call.as_deref().is_none_or(|(_, run)| run.is_valid(&run.footprint))
+    })
 }
 
 fn refused(refusal: Refusal) -> CoordinatorReply {

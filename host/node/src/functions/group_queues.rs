@@ -46,6 +46,8 @@ struct Queue {
     is_served: bool,
     /// The number of further groups that reserve their keys even if no member has conflicted.
     contended: u32,
+    /// How long the last group took until it was decided.
+    duration: Duration,
 }
 
 /// A transaction or call that has not committed yet.
@@ -131,10 +133,16 @@ impl GroupQueues {
         turns
     }
 
-    /// Records whether a group has met other transactions.
-    pub fn record(&self, id: QueueId, was_contended: bool) {
-        if let Some(Queue { contended, .. }) = self.queues.lock().get_mut(&id) {
+    /// Returns how long the queue's last group took.
+    pub fn last_duration(&self, id: QueueId) -> Duration {
+        self.queues.lock().get(&id).map(|queue| queue.duration).unwrap_or_default()
+    }
+
+    /// Records whether a group has met other transactions, and how long it took.
+    pub fn record(&self, id: QueueId, was_contended: bool, took: Duration) {
+        if let Some(Queue { contended, duration, .. }) = self.queues.lock().get_mut(&id) {
             *contended = if was_contended { CONTENDED_GROUPS } else { contended.saturating_sub(1) };
+            *duration = took;
         }
     }
 }

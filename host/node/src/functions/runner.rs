@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::access::AccessControl;
 use crate::cross_shard::Attempts;
+use crate::functions::descriptor_cache::DescriptorCache;
 use crate::functions::group_queues::GroupQueues;
 use crate::functions::guest_threads::GuestThreads;
 use crate::functions::scheduler::{Estimate, Executor, Scheduler};
@@ -36,6 +37,7 @@ pub struct FunctionRunner {
     pub seeds: Seeds,
     pub(super) attempts: Arc<Attempts>,
     pub(super) groups: GroupQueues,
+    pub(super) descriptors: Arc<DescriptorCache>,
     pub(super) call_threads: GuestThreads,
     /// Groups hold reservations, so they do not queue behind first runs and queries.
     pub(super) group_threads: GuestThreads,
@@ -55,6 +57,7 @@ impl FunctionRunner {
             seeds: Seeds::random(),
             attempts,
             groups: GroupQueues::default(),
+            descriptors: Arc::default(),
             call_threads: GuestThreads::new(CALL_THREADS),
             group_threads: GuestThreads::new(GROUP_THREADS),
         }

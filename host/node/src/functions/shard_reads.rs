@@ -22,6 +22,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::time::timeout;
 
+use crate::functions::descriptor_cache::DescriptorCache;
 use crate::functions::guest_threads::Slot;
 use crate::functions::runner::FunctionRunner;
 use crate::functions::scheduler::{Permit, measured};
@@ -33,7 +34,9 @@ use crate::replication::{LocalNode, local_replica, send_to_leader};
 
 /// The state that functions read.
 pub enum ReadState<'a> {
-    /// Any state, but at least this revision on each of these shards.
+    /// Any state, including cached descriptors.
+    Any,
+    /// The state of any replica, but at least this revision on each of these shards.
     AtLeast(Revisions),
     Snapshot(&'a Snapshot),
 }
@@ -45,6 +48,8 @@ pub struct ShardReads<'a> {
     functions: Arc<dyn Functions>,
     /// Set if this thread may read local replicas itself.
     local: Option<(Arc<LocalNode>, Revisions)>,
+    pub descriptors: Arc<DescriptorCache>,
+    uses_descriptors: bool,
     ask: &'a dyn Fn(Need) -> Option<Result<Found, ErrorReply>>,
     /// The first failure. Later requests fail at once, instead of each waiting for a timeout.
     error: RefCell<Option<ErrorReply>>,
@@ -73,17 +78,21 @@ pub async fn with_shards<'a, T: Send + 'static>(
 ) -> Result<T, ErrorReply> {
     let node = &runner.node;
     let functions = node.functions().clone();
-    let local = match &state {
-        ReadState::AtLeast(revisions) if !cfg!(madsim) => Some((node.clone(), revisions.clone())),
-        _ => None,
+    let revisions = match &state {
+        ReadState::Any => Some(Revisions::new()),
+        ReadState::AtLeast(revisions) => Some(revisions.clone()),
+        ReadState::Snapshot(_) => None,
     };
+    let local = revisions.filter(|_| !cfg!(madsim)).map(|it| (node.clone(), it));
+    let descriptors = runner.descriptors.clone();
+    let uses_descriptors = matches!(state, ReadState::Any);
     let permit = &Mutex::new(permit);
     let state = &state;
     let slot = release_if_slow(permit, slot).await;
     let serve = |need| release_if_slow(permit, serve(runner, home, state, need));
     let work = move |ask: &dyn Fn(Need) -> Option<Result<Found, ErrorReply>>| {
         let (error, suspended) = Default::default();
-        work(&ShardReads { functions, local, ask, error, suspended })
+        work(&ShardReads { functions, local, descriptors, uses_descriptors, ask, error, suspended })
     };
     slot.run(work, serve).await
 }
@@ -161,7 +170,15 @@ impl Source for ShardReads<'_> {
                 .map(|(shard, fetch)| fetch_local(node, revisions, *shard, fetch))
                 .collect()
         });
-        local.map_or_else(|| Ok(self.suspend(Need::Records(fetches))?.records), Ok)
+        let key = DescriptorCache::key_of(&fetches).filter(|_| self.uses_descriptors).cloned();
+        if let Some(found) = local.or_else(|| Some(vec![self.descriptors.get(key.as_ref()?)?])) {
+            return Ok(found);
+        }
+        let found = self.suspend(Need::Records(fetches))?.records;
+        if let Some((key, fetched)) = key.zip(found.first()) {
+            self.descriptors.insert(key, fetched);
+        }
+        Ok(found)
     }
 }
 
@@ -205,13 +222,14 @@ async fn fetch(
     fetch: Fetch,
 ) -> Result<Fetched, ErrorReply> {
     let node = &*runner.node;
-    let revisions = match state {
+    let least = match state {
         ReadState::Snapshot(snapshot) => return snapshot.read(node, shard, fetch).await,
-        ReadState::AtLeast(revisions) => revisions,
+        ReadState::AtLeast(revisions) => revisions.get(&shard),
+        ReadState::Any => None,
     };
     if let Ok(replica) = local_replica(node, shard)
         && let Ok(fetched) = replica.fetch(&fetch, Fetch::read).await
-        && Some(&fetched.at.0) >= revisions.get(&shard)
+        && Some(&fetched.at.0) >= least
     {
         return Ok(fetched);
     }

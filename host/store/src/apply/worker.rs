@@ -300,7 +300,8 @@ impl ApplyWorker {
             FileResult::Flushed(flush) => {
                 self.shared.live.lock().end_flush(flush.progress.applied);
                 self.flusher.free(flush);
-                self.shared.flush_times.lock().count(self.flusher.elapsed().as_micros() as u64);
+                self.state.flush_time = self.flusher.elapsed();
+                self.shared.flush_times.lock().count(self.state.flush_time.as_micros() as u64);
                 Ok(())
             }
             FileResult::Spilled(blocks, changes) => {

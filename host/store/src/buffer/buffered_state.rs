@@ -29,7 +29,8 @@ use super::read_latency::ReadLatency;
 use crate::error::{StoreError, state_error};
 use crate::limits::{
     ABSENT_KEYS_MAX, ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_BYTES_MAX, RECORD_OVERHEAD_BYTES,
-    UNFLUSHED_CALL_TIME, UNFLUSHED_CALL_TIME_PER_MIB, UNFLUSHED_MEMTABLES_MAX,
+    UNFLUSHED_CALL_TIME, UNFLUSHED_CALL_TIME_MAX, UNFLUSHED_CALL_TIME_PER_FLUSH,
+    UNFLUSHED_CALL_TIME_PER_MIB, UNFLUSHED_MEMTABLES_MAX,
 };
 use crate::memory::MemoryBudget;
 use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, write_bytes};
@@ -74,6 +75,8 @@ pub struct BufferedState {
     bytes: UnflushedBytes,
     /// The time that functions have run since the last flush began.
     call_time: Duration,
+    /// The duration of the last flush.
+    pub flush_time: Duration,
 }
 
 /// The amount of data written since the last flush began.
@@ -117,6 +120,7 @@ impl BufferedState {
             resident: std::mem::take(&mut file.resident),
             bytes: UnflushedBytes::default(),
             call_time: Duration::ZERO,
+            flush_time: Duration::ZERO,
         })
     }
 
@@ -163,7 +167,8 @@ impl BufferedState {
     /// Returns true if running the unflushed calls again would take far longer than a flush.
     pub fn is_slow_to_reapply(&self) -> bool {
         let mib = ((self.bytes.writes - self.bytes.replaced) >> 20) as u32;
-        self.call_time >= UNFLUSHED_CALL_TIME + UNFLUSHED_CALL_TIME_PER_MIB * mib
+        let measured = UNFLUSHED_CALL_TIME_MAX.min(self.flush_time * UNFLUSHED_CALL_TIME_PER_FLUSH);
+        self.call_time >= measured.max(UNFLUSHED_CALL_TIME + UNFLUSHED_CALL_TIME_PER_MIB * mib)
     }
 
     /// Returns the size of the change sets that have not been handed to a spill or flush.
