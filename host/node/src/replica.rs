@@ -27,6 +27,7 @@ mod service;
 mod snapshots;
 mod status;
 mod watchers;
+mod write_throttle;
 
 pub use clock::{NodeClock, ShardClock};
 pub use digest_check::DigestCheck;

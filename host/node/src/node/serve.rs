@@ -129,6 +129,7 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         return reject(&features.node, error);
     }
     let (slots, admitted) = batch.admit(requests).await;
+    batch.await_copy(&admitted).await;
     let span = if batch.may_wait { slots[0].span.clone() } else { Span::none() };
     let results = batch.execute(admitted).instrument(span).await;
     let results = batch.recheck(results).await;
@@ -205,11 +206,23 @@ impl<'a> Batch<'a> {
         }
     }
 
+    /// Delays writes while a reshard cannot keep up with them. Lease renewals never wait.
+    async fn await_copy(&self, requests: &[Request]) {
+        let shard = self.routed_shard().filter(|_| self.has_session);
+        let replica = shard.and_then(|shard| self.features.node.replica(shard));
+        if let Some(replica) = replica.filter(|it| it.write_throttle.is_on())
+            && !requests.iter().all(cost::is_upkeep)
+        {
+            Box::pin(replica.write_throttle.admit(requests.len() as u64)).await;
+        }
+    }
+
     /// Checks the batch's layout and returns its router. Returns `None` if the batch needs no
     /// check, or if the check is left to apply.
     fn check_layout(&self) -> Result<Option<ShardRouter>, ErrorReply> {
         let shard = self
             .routed_shard()
+            .filter(|_| !is_injected(Bug::ReadWithoutLayout))
             .filter(|_| !self.has_session || is_injected(Bug::RefuseBeforeSession));
         shard.map(|shard| check_layout(&self.features.node, shard, self.sender.layout)).transpose()
     }

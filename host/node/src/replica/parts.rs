@@ -20,6 +20,7 @@ use crate::replica::rate::Rate;
 use crate::replica::read_rounds::ReadRounds;
 use crate::replica::reorder::Position;
 use crate::replica::watchers::Watchers;
+use crate::replica::write_throttle::WriteThrottle;
 
 /// A replica that this node hosts.
 pub struct Replica {
@@ -57,6 +58,7 @@ pub struct Replica {
     /// The clients waiting for changes.
     pub watchers: Watchers,
     pub lock_waiters: LockWaiters,
+    pub write_throttle: WriteThrottle,
 }
 
 impl Replica {
@@ -94,6 +96,7 @@ impl Replica {
             views,
             watchers,
             lock_waiters: LockWaiters::default(),
+            write_throttle: WriteThrottle::default(),
         }
     }
 

@@ -22,7 +22,10 @@ use aspen_protocol::{ErrorReply, ReshardStatus};
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{POLL_INTERVAL, RESHARD_CHANGES_BYTES, RESHARD_STEP_WAIT};
+use crate::limits::{
+    POLL_INTERVAL, RESHARD_BACKLOG_BYTES, RESHARD_CHANGES_BYTES, RESHARD_STEP_WAIT,
+    RESHARD_THROTTLE_MAX,
+};
 use crate::peer::{ReshardError, ReshardReply, ReshardRequest};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, synced_leader};
@@ -121,18 +124,17 @@ impl Source<'_> {
     async fn send_changes(&self, after: Revision) -> Result<Revision, ReshardError> {
         let Self { replica, change, .. } = *self;
         let shard = replica.id;
-        let mut bytes = 0;
-        let collect = move |keys: &mut BTreeSet<Key>, set: &ChangeSet| {
-            let has_capacity = bytes <= RESHARD_CHANGES_BYTES && set.layout().is_none();
-            bytes += set.bytes();
+        let collect = move |(keys, bytes): &mut (BTreeSet<Key>, usize), set: &ChangeSet| {
+            let has_capacity = *bytes <= RESHARD_CHANGES_BYTES && set.layout().is_none();
+            *bytes += set.bytes();
             let changed = set.changes.iter().map(|it| &it.key).filter(|_| has_capacity);
             keys.extend(
                 changed.filter(|it| !change.copies(shard, it.as_bytes()).is_empty()).cloned(),
             );
             has_capacity
         };
-        let found = replica.reader.fold_changes(after, BTreeSet::new(), collect).await;
-        let Ok((keys, read)) = found.map_err(self.failed())? else {
+        let found = replica.reader.fold_changes(after, (BTreeSet::new(), 0), collect).await;
+        let Ok(((keys, bytes), read)) = found.map_err(self.failed())? else {
             let reason = format!("the change log of {shard} was discarded: reshard again");
             let is_lost = self.hold()? == after;
             return Err(if is_lost {
@@ -141,6 +143,13 @@ impl Source<'_> {
                 ReshardError::Outdated
             });
         };
+        let started = Instant::now();
+        if bytes > RESHARD_BACKLOG_BYTES {
+            // The next writes are assumed to be as large as these.
+            let writes = read.through.get().saturating_sub(after.get());
+            let allowed = writes * RESHARD_BACKLOG_BYTES as u64 / bytes as u64;
+            replica.write_throttle.limit(allowed.max(1), RESHARD_THROTTLE_MAX);
+        }
         let keys: Arc<[Key]> = keys.into_iter().collect();
         let mut sent = 0;
         while sent < keys.len() && !is_injected(Bug::SkipChanges) {
@@ -152,6 +161,8 @@ impl Source<'_> {
             self.send_records(export).await?;
             sent += count;
         }
+        // Clients do not refill the backlog before the next step can have started.
+        replica.write_throttle.end_in(started.elapsed());
         Ok(read.through)
     }
 
@@ -240,7 +251,7 @@ impl Source<'_> {
         let until = Instant::now() + RESHARD_STEP_WAIT;
         let has_prepares =
             || self.replica.reader.locks().all_prepared().any(|it| it.1.is_prepared());
-        while has_prepares() {
+        while has_prepares() && !is_injected(Bug::SwitchWithPrepares) {
             if Instant::now() >= until || self.header()?.sealed_by() != Some(attempt) {
                 return Err(ReshardError::Outdated);
             }

@@ -1,0 +1,71 @@
+//! [`WriteThrottle`]: backpressure on a shard's clients while a reshard's copy is behind them.
+//!
+//! Guarantees that writes are admitted in their order of arrival, and that a limit ends by itself,
+//! so a job that is stuck does not stop the shard. It affects no outcome.
+
+use std::time::Duration;
+
+use aspen_core::sync::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::limits::POLL_INTERVAL;
+
+/// The throttle of one replica.
+#[derive(Default)]
+pub struct WriteThrottle {
+    /// The number of further writes to admit, and when that limit ends.
+    limit: Mutex<Option<(u64, Instant)>>,
+    queue: tokio::sync::Mutex<()>,
+}
+
+impl WriteThrottle {
+    /// Admits only `writes` more writes during the next `time`.
+    pub fn limit(&self, writes: u64, time: Duration) {
+        *self.limit.lock() = Some((writes, Instant::now() + time));
+    }
+
+    /// Ends the limit after `time` at the latest.
+    pub fn end_in(&self, time: Duration) {
+        self.limit.lock().iter_mut().for_each(|it| it.1 = it.1.min(Instant::now() + time));
+    }
+
+    /// True while there is a limit.
+    pub fn is_on(&self) -> bool {
+        let mut limit = self.limit.lock();
+        limit.take_if(|(_, until)| *until <= Instant::now());
+        limit.is_some()
+    }
+
+    /// Waits until a batch may be proposed. It may exceed what is left of the limit.
+    pub async fn admit(&self, writes: u64) {
+        let _turn = self.queue.lock().await;
+        while self.is_on() {
+            if let Some((left @ 1.., _)) = &mut *self.limit.lock() {
+                *left = left.saturating_sub(writes);
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn writes_wait_for_the_next_limit_or_the_end_of_this_one() {
+        let throttle = WriteThrottle::default();
+        let is_admitted = |writes| throttle.admit(writes).now_or_never().is_some();
+        let hour = Duration::from_secs(3_600);
+        assert!(is_admitted(1_000));
+        throttle.limit(3, hour);
+        assert_eq!([2, 5, 1].map(is_admitted), [true, true, false]);
+        throttle.limit(1, hour);
+        assert_eq!([1, 1].map(is_admitted), [true, false]);
+        throttle.end_in(Duration::ZERO);
+        assert!(is_admitted(1) && !throttle.is_on());
+    }
+}
