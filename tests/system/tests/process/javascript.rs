@@ -73,6 +73,12 @@ fn process_javascript_package_passes_its_tests() {
         ],
     );
     run_shop("node", &node.dir, &[("SHOP", program.path().join("server.js"))]);
+    let node = Node::start(1);
+    let mut command = Command::new("node");
+    command.args(["--test", "tests/reshard.test.js"]).current_dir(&package);
+    command.env("ASPEN", crate::server::ASPEN).env("ASPEN_CONNECT", &node.dir);
+    let (code, output, errors) = reported(command.output().unwrap());
+    assert_eq!(code, 0, "{output}{errors}");
 }
 
 #[test]

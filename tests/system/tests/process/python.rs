@@ -51,6 +51,7 @@ fn process_python_package_passes_its_tests() {
     require(uvicorn.exists(), "uvicorn");
     let env = [("PYTHON", Path::new(TOOLS).join("python")), ("PYTHONPATH", packages.path().into())];
     run_shop("python", &node.dir, &env);
+    python(&["-B", "tests/reshard.py", ASPEN], packages.path(), &Node::start(1).dir);
 }
 
 /// Assembles all language packages in a directory, using the libraries built for this test.
