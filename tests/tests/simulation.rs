@@ -416,6 +416,20 @@ fn reshard_conditions(bug: Bug) -> Option<String> {
         Bug::RefuseBeforeSession => "counters",
         Bug::StaleAliases => "versions",
         Bug::UncountedImports => "quotas",
+        Bug::LateImport
+        | Bug::ImportAfterSwitch
+        | Bug::SentSkipsWrites
+        | Bug::KeepHorizon
+        | Bug::HorizonOnTargets
+        | Bug::ReadWhenSealed
+        | Bug::HistoryWhenSealed
+        | Bug::HistoryBeforeSwitch
+        | Bug::ReadWithoutLayout
+        | Bug::RerouteWhenSealed
+        | Bug::UnsealByTimer
+        | Bug::SwitchWithPrepares
+        | Bug::TimerOnBoth
+        | Bug::ConfiguredRouter => return Some("--scenario switch".into()),
         _ => return None,
     };
     Some(format!("--reshards true --fault clockjump --nodes 3 --workload {workload}"))
@@ -425,6 +439,7 @@ fn reshard_conditions(bug: Bug) -> Option<String> {
 fn simulation_reshards_uphold_every_invariant() {
     let simulator = Simulator::build();
     simulator.must_pass(&["--reshards true"], CROSS_SHARD_SEEDS);
+    simulator.must_pass(&["--scenario switch"], SCENARIO_SEEDS);
     for args in [TABLES, IDEMPOTENCY, SUBSCRIPTIONS, QUERIES] {
         simulator.must_pass(&["--reshards true", args], 1..4);
     }

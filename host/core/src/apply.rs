@@ -73,6 +73,12 @@ pub fn apply<S: State>(
     if is_injected(Bug::LocalClockExpiry) {
         header.clock = crate::bug::local_clock();
     }
+    if is_injected(Bug::UnsealByTimer)
+        && header.is_sealed()
+        && header.clock.since(header.reshard.sealed_at) > 4_000
+    {
+        header.reshard.stage = crate::state::ReshardStage::Copying;
+    }
     state.set_header(header);
     let resident = state.resident_mut();
     if let Command::Resume { gap_ms } = entry.command {

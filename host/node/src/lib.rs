@@ -82,8 +82,8 @@ pub use offline::replay::{ReplayError, ReplayReport, replay};
 #[doc(hidden)]
 pub use peer::PeerFormats;
 pub use peer::PlacementMap;
-#[cfg(madsim)]
-pub use peer::contested_shard;
 pub use peer::removal_notice;
+#[cfg(madsim)]
+pub use peer::{contested_shard, proposed_command};
 pub use placement::{WAITS_FOR_SNAPSHOT, is_running};
 pub use replica::HeldResources;

@@ -24,12 +24,12 @@ pub use leader_message::{
     SnapshotReply, SnapshotStep, ViewReply, ViewStep, Viewer,
 };
 pub use membership::{MemberTransport, Members, Membership, Operators, removal_notice};
-#[cfg(madsim)]
-pub use message::contested_shard;
 pub use message::{
     AppendReply, CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, PeerError,
     PeerMessage, PlacementMap,
 };
+#[cfg(madsim)]
+pub use message::{contested_shard, proposed_command};
 pub use raft_network::RaftNetwork;
 pub use snapshot_message::{
     SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress, chunk_offsets,

@@ -18,6 +18,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::invariants::elections::Elections;
 use super::links::Links;
 use super::plan::Plan;
+use super::proposals::Proposals;
 
 /// The current network conditions. Clones share the same state.
 #[derive(Clone)]
@@ -25,6 +26,7 @@ pub struct Network {
     /// Runs the tasks that move bytes, which no fault may stop.
     pub machine: NodeHandle,
     pub elections: Arc<Elections>,
+    pub proposals: Arc<Proposals>,
     duplicates: f64,
     links: Arc<Mutex<Links>>,
     listeners: Arc<Mutex<BTreeMap<SocketAddr, Listener>>>,
@@ -59,8 +61,13 @@ impl Network {
         let mut links = Links::default();
         (links.wide_area, links.loss) = (plan.wide_area, plan.loss);
         Network {
-            machine: Handle::current().create_node().name("network").build(),
+            machine: Handle::current()
+                .create_node()
+                .name("network")
+                .ip([10, 0, 2, 1].into())
+                .build(),
             elections: Arc::default(),
+            proposals: Arc::default(),
             duplicates: plan.duplicates,
             links: Arc::new(Mutex::new(links)),
             listeners: Arc::default(),

@@ -196,6 +196,13 @@ impl Plan {
                 (self.nodes, self.shards, self.loss, self.skew_ms) = (3, 3, 0.0, 0);
                 self.latency = (Duration::from_millis(1), Duration::from_millis(5));
             }
+            Scenario::Switch => {
+                self.workloads.clear();
+                (self.nodes, self.shards, self.loss, self.wrong_clock) = (3, 3, 0.0, None);
+                self.latency = (Duration::from_micros(200), Duration::from_millis(2));
+                // The held steps would time out if the clocks delayed the historical reads.
+                self.skew_ms = self.skew_ms.min(50);
+            }
             Scenario::Relapse => {
                 self.workloads.clear();
                 (self.nodes, self.shards, self.loss, self.skew_ms) = (3, 1, 0.0, 0);

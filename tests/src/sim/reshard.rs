@@ -8,12 +8,15 @@ use std::time::Duration;
 use aspen_client::{Client, KeyRange, ScanOptions};
 use aspen_core::placement::{Reshard, ReshardPhase};
 use aspen_protocol::ClusterInfo;
+use futures::future::join_all;
 use madsim::time::{Instant, sleep, timeout};
+use rand::seq::IndexedRandom;
 
 use super::cluster::SimCluster;
 use super::fault_kind::FaultKind;
 use super::join::until_settled;
 use super::operator::pause;
+use super::proposals::Resend;
 use super::site::{Site, retry_until_ok};
 
 /// The most shards that a job asks for. Each Raft group costs simulation time.
@@ -48,6 +51,9 @@ pub async fn reshard_repeatedly(site: &Site<'_>, client: &Client) {
         while running(cluster).is_some() && Instant::now() < *until {
             if has_stragglers {
                 delay_some_messages(cluster).await;
+                if let Some(step) = cluster.network.proposals.steps().choose(&mut rand::rng()) {
+                    replay(cluster, step).await;
+                }
             }
             pause(50).await;
         }
@@ -62,6 +68,11 @@ async fn delay_some_messages(cluster: &SimCluster) {
     cluster.slow_link(from, to, Duration::from_millis(rand::random_range(300..4_000)));
     sleep(Duration::from_millis(10)).await;
     cluster.slow_link(from, to, Duration::ZERO);
+}
+
+/// Delivers a copy of an earlier step to its shard's current leader.
+pub async fn replay(cluster: &SimCluster, step: &Resend) {
+    join_all((1..=cluster.initial_members).map(&**step)).await;
 }
 
 fn running(cluster: &SimCluster) -> Option<Reshard> {

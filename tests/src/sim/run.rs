@@ -31,6 +31,7 @@ use super::shapes::partition_in_every_shape;
 use super::site::{PATIENCE, Site};
 use super::skew::query_skewed_shards;
 use super::storage::{catch_up_slowly, corrupt_each_replica, fill_follower_disk};
+use super::switch::hold_each_step;
 use super::trace::Trace;
 use super::upgrade::upgrade;
 use super::wide_area::{await_leaders, use_every_feature};
@@ -84,6 +85,7 @@ pub async fn run(
         Some(Scenario::Space) => fill_follower_disk(&cluster, &client, &trace).await,
         Some(Scenario::Repair) => corrupt_each_replica(&cluster, &client, &trace).await,
         Some(Scenario::Lag) => catch_up_slowly(&cluster, &client, &trace).await,
+        Some(Scenario::Switch) => hold_each_step(&site, &client).await,
         None if plan.reshards => {
             let attack = Attack::new(&cluster, &plan, &trace).run(&client);
             futures::join!(attack, reshard_repeatedly(&site, &client));

@@ -45,11 +45,13 @@ pub enum Scenario {
     Repair,
     /// A follower receives the entries that it missed much faster than it applies them.
     Lag,
+    /// A reshard is held at each of its steps.
+    Switch,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 21] = [
+    pub const ALL: [Scenario; 22] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -71,5 +73,6 @@ impl Scenario {
         Scenario::Space,
         Scenario::Repair,
         Scenario::Lag,
+        Scenario::Switch,
     ];
 }

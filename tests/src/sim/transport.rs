@@ -22,10 +22,14 @@ use madsim::net::rpc::Request;
 use madsim::time::{sleep, timeout};
 use tokio::sync::mpsc::unbounded_channel;
 
-use super::addresses::socket_of;
+use super::addresses::{node_address, socket_of};
 use super::connection::Connection;
 use super::network::{Network, WireReply, WireRequest};
+use super::proposals::Resend;
 use super::trace::Trace;
+
+/// How long a replayed request waits for its response.
+const RESEND_WAIT: Duration = Duration::from_secs(1);
 
 /// The socket of one simulated machine.
 #[derive(Clone)]
@@ -82,6 +86,21 @@ impl SimTransport {
 
     fn connections(&self) -> MutexGuard<'_, Connections> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a function that delivers a copy of a request, whether or not its sender still runs.
+    fn resender(&self, ask: &WireRequest) -> Resend {
+        let (machine, ask) = (self.network.machine.clone(), ask.clone());
+        Arc::new(move |number| {
+            let to = node_address(number);
+            let ask = WireRequest { to: to.id, ..ask.clone() };
+            let sent = machine.spawn(async move {
+                let endpoint = Endpoint::bind("0.0.0.0:0").await.expect("a port is free");
+                // Nobody waits for the response.
+                let _ = timeout(RESEND_WAIT, endpoint.call(socket_of(&to), ask)).await;
+            });
+            Box::pin(async { sent.await.expect("the network does not stop") })
+        })
     }
 
     async fn send_datagram(
@@ -143,6 +162,10 @@ impl Transport for SimTransport {
             socket.trace.message(&from, &peer, purpose, &body);
             socket.network.elections.check(&from, purpose, &body);
             let ask = WireRequest { from, to: peer.id, purpose: purpose.to_byte(), body };
+            let resend = || socket.resender(&ask);
+            if !socket.network.proposals.pass(purpose, &ask.body, deadline, resend).await {
+                return Err(NetError::Deadline { peer, after: deadline, sent: true });
+            }
             let reply = match socket.connection(peer, purpose) {
                 Some(connection) => connection.call(ask, deadline).await?,
                 None => socket.send_datagram(peer, ask, deadline).await?,

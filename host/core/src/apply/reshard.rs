@@ -59,7 +59,7 @@ pub fn run<S: State>(
             update(state, |it| it.attempt = attempt);
         }
         ReshardStep::Begin { attempt } if is_open && attempt == current => {}
-        ReshardStep::Import(ref it) if is_open => {
+        ReshardStep::Import(ref it) if is_open || is_injected(Bug::ImportAfterSwitch) => {
             return import::records(state, context, it);
         }
         ReshardStep::Settings(ref it) if is_open && it.sealed_by == sealed_by => {
@@ -69,6 +69,7 @@ pub fn run<S: State>(
             return import::aliases(state, functions, context, it);
         }
         ReshardStep::Sent { through, ref page } if is_open => {
+            let through = if is_injected(Bug::SentSkipsWrites) { header.revision } else { through };
             state.resident_mut().change_log.advance_hold(through);
             page.iter().try_for_each(|page| advance(state, page))?;
         }
@@ -164,7 +165,10 @@ fn switch<S: State>(state: &mut S, change: LayoutChange, revision: Revision, tim
     leases.switch(&gone);
     quotas.end_reshard(Ownership { router: change.from, shard }, Some(attempt));
     // A range that was read under the old layout may have keys on a shard that it did not cover.
-    tombstones.compact(revision);
+    let is_exempt = is_injected(Bug::HorizonOnTargets) && change.is_source(shard);
+    if !is_injected(Bug::KeepHorizon) && !is_exempt {
+        tombstones.compact(revision);
+    }
     change_log.release(revision, header.clock);
     let is_logged = change_log.is_on();
     let layout = ShardLayout { router: change.to, revision, time };

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::bug::{Bug, is_injected};
 use crate::codec::decode;
 use crate::ids::{Revision, ShardId, Timestamp};
 use crate::key::{INTERNAL_PREFIX, Key, KeyRange, RESHARD, is_shard_local};
@@ -56,7 +57,8 @@ pub struct Ownership {
 impl Ownership {
     /// True if the shard owns the key.
     pub fn has(&self, key: &[u8]) -> bool {
-        is_shard_local(key) || self.router.shard(key) == self.shard
+        let is_kept = is_injected(Bug::TimerOnBoth) && key.starts_with(INTERNAL_PREFIX);
+        is_shard_local(key) || is_kept || self.router.shard(key) == self.shard
     }
 
     /// True if the shard may own keys of the range.

@@ -36,6 +36,14 @@ pub fn contested_shard(body: &Bytes) -> Option<ShardId> {
         .then_some(shard)
 }
 
+/// Returns the shard and the command if `body` asks a leader to propose it.
+#[cfg(madsim)]
+pub fn proposed_command(body: &Bytes) -> Option<(ShardId, aspen_core::entry::Command)> {
+    let Envelope { shard, message, .. } = aspen_core::codec::decode(body).ok()?;
+    let PeerMessage::Leader(_, LeaderRequest::Propose(command)) = message else { return None };
+    Some((shard, command))
+}
+
 /// A peer message. Each response is a `Result<T, PeerError>`, where `T` depends on the message.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "")]

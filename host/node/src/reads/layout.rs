@@ -29,7 +29,9 @@ pub fn check_layout(
     let newest = if router.layout() < mapped.layout() { mapped } else { router };
     let current = newest.layout();
     let is_sealed = header.is_some_and(|it| it.is_sealed());
-    if current > layout {
+    if is_sealed && router.layout() == layout && is_injected(Bug::ReadWhenSealed) {
+        Ok(router)
+    } else if current > layout {
         Err(ErrorReply::WrongLayout { current })
     } else if is_sealed || (router != mapped && current == layout && newest.has(shard)) {
         Err(ErrorReply::Deferred)
@@ -59,6 +61,10 @@ pub async fn await_switch(
 ) -> Result<(), ErrorReply> {
     let until = Instant::now() + SEALED_WAIT;
     while is_switching(node, shard, layout) {
+        let current = node.router().layout();
+        if current > layout && is_injected(Bug::RerouteWhenSealed) {
+            return Err(ErrorReply::WrongLayout { current });
+        }
         if Instant::now() >= until {
             let reason = format!("{shard} is paused while the shard count changes");
             return Err(ErrorReply::Unavailable { reason });
@@ -73,6 +79,7 @@ pub async fn await_switch(
 pub fn outlives_layout(request: &Request) -> bool {
     match request {
         Request::Resharding { .. } | Request::Verify { .. } | Request::Verified { .. } => true,
+        Request::OpenHistorical { .. } => is_injected(Bug::HistoryWhenSealed),
         Request::Scan(scan) => scan.view.is_some(),
         Request::Changes(changes) => changes.from != ChangesFrom::Now,
         _ => false,

@@ -7,6 +7,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::Functions;
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
@@ -89,6 +90,9 @@ impl StateMachine {
         let owner = Owner { identity, shard };
         let snapshots = Snapshots::open(&dir)?;
         let mut file = recover(&dir, &owner, router, purged, &snapshots, true)?;
+        if is_injected(Bug::ConfiguredRouter) {
+            file.progress.header.router = router;
+        }
         let live = Arc::new(Mutex::new(LiveState::new(&file, snapshots.last(), &memory)));
         let state = BufferedState::new(&mut file, live.clone())?;
         let what = "starting a worker for";

@@ -11,6 +11,7 @@
 //! be logged after a change with a later timestamp. Timestamps for a single key never decrease. Out
 //! of scope: waiting for all changes up to a timestamp to be applied (`aspen-node`).
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::{Revision, Timestamp};
 use aspen_core::key::Key;
@@ -86,9 +87,11 @@ impl StateReader {
         at: At,
     ) -> Result<Result<PinnedView, HistoryRefusal>, HostError> {
         let (revision, time) = self.header().switched;
-        if matches!(at, At::Revision(it) if it < revision)
-            || matches!(at, At::Time(it) if it < time)
-        {
+        let is_earlier = match at {
+            At::Revision(it) => it < revision,
+            At::Time(it) => it < time,
+        };
+        if is_earlier && !is_injected(Bug::HistoryBeforeSwitch) {
             return Ok(Err(HistoryRefusal::Resharded(revision, time)));
         }
         let found = match at {
