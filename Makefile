@@ -27,7 +27,8 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .NOTPARALLEL:
 .PHONY: help demo test sim test-system setup test-all golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
-  bench-tpcc bench-transfers bench-storage bench-soak bench-growth system-tools guest-toolchain
+  bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling system-tools \
+  guest-toolchain
 
 help:
 	@sed -n 's/^## \{0,1\}//p' Makefile
@@ -122,8 +123,9 @@ bench: guest-toolchain
 ##   bench-transfers  the same for cross-shard transfers, and docs/transfers.md
 ##   bench-storage  measure a slow disk, restarts and memory, and write docs/storage.md
 ##   bench-soak   run TPC-C for 30 minutes under a memory limit, and write docs/soak.md
-##   bench-growth reshard under load, grow from 1 to 4 nodes, and write docs/growth.md
-bench-tpcc bench-transfers bench-storage bench-soak bench-growth: guest-toolchain
+##   bench-growth measure the default shard count and a reshard, and write docs/growth.md
+##   bench-scaling  grow a cluster from 1 to 4 nodes, and write docs/scalability.md
+bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling: guest-toolchain
 	cargo build --release --locked --workspace --bin aspen --bin aspen-load
 	python3 benches/suite $(@:bench-%=%) --aspen target/release/aspen \
 		--load target/release/aspen-load --build "commit $$(release/commit), release profile" $(ARGS)

@@ -17,6 +17,7 @@ import pages
 import peers
 import revisions
 import scale
+import scaling
 import soak
 import storage
 import tpcc
@@ -26,7 +27,7 @@ from system import ROOT, Failure, describe, log
 
 BENCHMARKS = {
     "peers": peers, "scale": scale, "soak": soak, "storage": storage, "tpcc": tpcc,
-    "transfers": transfers, "growth": growth,
+    "transfers": transfers, "growth": growth, "scaling": scaling,
 }
 
 
@@ -122,15 +123,21 @@ def parse():
         ("--base-build", str, None, "commit and profile of the baseline"),
     ]
     command(
-        "growth", "measure the default shard count, a reshard, and growth from 1 to 4 nodes",
+        "growth", "measure the default shard count, and a reshard under load",
         *common, rounds[0], *baseline,
         ("--seconds", positive(float), 12, "duration of a measurement of TPC-C"),
-        ("--warehouses", positive(int), 8, "number of warehouses per node"),
+        ("--warehouses", positive(int), 32, "number of warehouses"),
         ("--percent", positive(int), 1, "share of the specified customers and items"),
-        ("--quota", positive(float), 0.3, "cores per node while the cluster grows"),
-        ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
     ).add_argument(
         "parts", nargs="*", metavar="PART", help=f"{', '.join(growth.PARTS)}; all by default")
+    command(
+        "scaling", "grow one cluster from 1 to 4 nodes under TPC-C", *common,
+        ("--seconds", positive(float), 20, "duration of a measurement of the standard mix"),
+        ("--warehouses", positive(int), 32, "number of warehouses and of terminals per node"),
+        ("--percent", positive(int), 1, "share of the specified customers and items"),
+        ("--quota", positive(float), 0.3, "cores per node"),
+        ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
+    )
     command(
         "storage", "measure one node on a slow disk, its restarts and its memory",
         *common, rounds[1],

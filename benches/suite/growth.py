@@ -1,4 +1,4 @@
-"""Measures the default shard count, a reshard under load, and a cluster that grows.
+"""Measures the default shard count, and a reshard under load.
 
 Guarantees that the run fails if a call fails, or if the tables do not reflect exactly the
 acknowledged transactions.
@@ -13,26 +13,25 @@ from concurrent.futures import ThreadPoolExecutor
 
 import stores
 import tpcc
-from system import Cgroup, Failure, log
+from system import Failure, log
 
-NODES = (1, 2, 4)
 TERMINALS = 64
 # The load generator's default warm-up.
 WARM_UP_SECONDS = 1
-PARTS = ("defaults", "reshard", "scaling")
+PARTS = ("defaults", "reshard")
 
 
 class Cluster(tpcc.Aspen):
     @contextlib.contextmanager
-    def loaded(self, warehouses, terminals):
-        """Runs the standard mix during the block. Yields a clock that indexes the timeline."""
+    def loaded(self, warehouses, terminals, mix="standard"):
+        """Runs a mix during the block. Yields a clock that indexes the timeline."""
         stop = self.directory / "stop"
         stop.unlink(missing_ok=True)
         self.turns += 1
         with ThreadPoolExecutor(1) as pool:
             started = time.monotonic() + WARM_UP_SECONDS
             load = pool.submit(
-                self.load, "tpcc", mix="standard", warehouses=warehouses, seed=self.turns,
+                self.load, "tpcc", mix=mix, warehouses=warehouses, seed=self.turns,
                 percent=self.options.percent, in_flight=terminals, seconds=86_400, stop_file=stop)
             try:
                 time.sleep(WARM_UP_SECONDS)
@@ -61,7 +60,7 @@ def measure(options, directory):
         raise Failure(f"unknown part {min(unknown)}; use {', '.join(PARTS)}")
     if len({bool(it) for it in (options.base_aspen, options.base_load, options.base_build)}) > 1:
         raise Failure("--base-aspen, --base-load and --base-build must be given together")
-    parts = dict(zip(PARTS, (defaults, reshard, scaling)))
+    parts = dict(zip(PARTS, (defaults, reshard)))
     return {name: parts[name](options, directory) for name in options.parts or PARTS}
 
 
@@ -87,7 +86,7 @@ def defaults(options, directory):
 
 def reshard(options, directory):
     """Grows three nodes from 2 to 8 shards under load, and then kills a leader."""
-    options = Namespace(**vars(options) | dict(warehouses=NODES[-1] * options.warehouses, shards=2))
+    options = Namespace(**vars(options) | dict(shards=2))
     files = tpcc.generate(options, directory / "reshard")
     with Cluster(directory / "aspen", options, 3, 2) as cluster:
         cluster.start(options.shards)
@@ -113,39 +112,3 @@ def reshard(options, directory):
         log(periods)
         return dict(warehouses=options.warehouses, percent=options.percent, rows=rows,
                     terminals=TERMINALS, periods=periods, timeline=cluster.timeline)
-
-
-def scaling(options, directory):
-    """Doubles the nodes and the shards of one cluster under load, and then doubles the load."""
-    each = options.warehouses
-    options = Namespace(**vars(options) | dict(warehouses=each * NODES[-1]))
-    files, steps, timeline = tpcc.generate(options, directory / "scaling"), [], []
-    with contextlib.ExitStack() as stack:
-        quota = options.quota
-        cgroups = {it: stack.enter_context(Cgroup(options.cgroup, it, cores=quota))
-                   for it in range(1, NODES[-1] + 1)}
-        cluster = stack.enter_context(Cluster(directory / "aspen", options, 1, 2))
-        cluster.start(1)
-        log("loading the tables")
-        rows = cluster.import_tables(files)
-        tpcc.wait_until_idle([cluster])
-        cgroups[1].add(cluster.processes[1].pid)
-        cluster.cgroups = cgroups
-        for nodes in NODES:
-            with cluster.loaded(each * nodes, TERMINALS * nodes) as clock:
-                # The first third fills the caches.
-                time.sleep(options.seconds / 2)
-                started = clock()
-                time.sleep(options.seconds)
-                ended = clock()
-                if nodes < NODES[-1]:
-                    for node in range(nodes + 1, 2 * nodes + 1):
-                        cluster.start_node(node, "--join", cluster.address())
-                    cluster.reshard(2 * nodes)
-            step = dict(nodes=nodes, start=len(timeline) + started) | cluster.period(started, ended)
-            log(step)
-            steps.append(step)
-            timeline += cluster.timeline
-        tpcc.audit(cluster, files)
-        return dict(quota=quota, warehouses=each, percent=options.percent, rows=rows,
-                    terminals=TERMINALS, steps=steps, timeline=timeline)

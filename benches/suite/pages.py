@@ -36,8 +36,10 @@ def generate(output):
     yield section("docs/soak.md", soak(saved("soak")) if saved("soak") else unpublished)
     grown = saved("growth")
     yield section("docs/growth.md", growth(grown) if grown else unpublished)
-    if grown and "scaling" in grown:
-        yield f"docs/{GROWTH_CHART}", growth_chart(grown["scaling"])
+    scaled = saved("scaling")
+    yield section("docs/scalability.md", scaling(scaled) if scaled else unpublished)
+    if scaled:
+        yield f"docs/{GROWTH_CHART}", growth_chart(scaled)
     yield section("docs/tpcc.md", orders(tpcc) if tpcc else [])
     yield section("docs/transfers.md", transfers(bank) if bank else [])
     if peers:
@@ -273,15 +275,21 @@ def growth(results):
             [names[name], f"{it['seconds']} s", number(it["rate"]),
              f"{it['rate'] / periods['before']['rate']:.2f}x", f"{it['max_ms']:,} ms"]
             for name, it in periods.items()))
-    if run := results.get("scaling"):
-        yield "## From 1 to 4 nodes"
-        yield ("Each node has {quota} cores, {warehouses} warehouses and {terminals} terminals. "
-               "The tables have {rows:,} rows.").format(**run)
-        yield f"![{GROWTH_CAPTION}]({GROWTH_CHART})"
-        yield table(["nodes", "transactions per second", "relative"], (
-            [it["nodes"], number(it["rate"]), f"{it['rate'] / run['steps'][0]['rate']:.2f}x"]
-            for it in run["steps"]))
     yield f"{provenance(results)} See the raw [results](../benches/results/growth.json)."
+
+
+def scaling(run):
+    def cell(step, mix):
+        return f"{number(step[mix])} ({step[mix] / run['steps'][0][mix]:.2f}x)"
+
+    yield ("Each node has {quota} cores, {warehouses} warehouses and {warehouses} terminals. The "
+           "tables have {rows:,} rows, which is {percent}% of the population.").format(**run)
+    yield f"![{GROWTH_CAPTION}]({GROWTH_CHART})"
+    contended = f"standard mix, {run['contention']} terminals per warehouse"
+    yield table(["nodes", "standard mix, per second", "local mix", contended], (
+        [it["nodes"], *(cell(it, mix) for mix in ("rate", "local", "contended"))]
+        for it in run["steps"]))
+    yield f"{provenance(run)} See the raw [results](../benches/results/scaling.json)."
 
 
 def growth_chart(run):

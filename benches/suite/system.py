@@ -141,6 +141,11 @@ class Cgroup(contextlib.AbstractContextManager):
     def add(self, pid):
         (self.path / "cgroup.procs").write_text(str(pid))
 
+    def lift(self):
+        """Removes a limit on CPU time."""
+        name, value = ("cfs_quota_us", "-1") if self.is_v1 else ("max", "max")
+        (self.path / f"cpu.{name}").write_text(value)
+
     def usage(self):
         name = "memory.usage_in_bytes" if self.is_v1 else "memory.current"
         return int((self.path / name).read_text())

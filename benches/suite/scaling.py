@@ -1,0 +1,67 @@
+"""Grows one cluster from 1 to 4 nodes under load, and measures its throughput at each size.
+
+Guarantees that the run fails if a call fails, or if the tables do not reflect exactly the
+acknowledged transactions.
+"""
+
+import contextlib
+import time
+from argparse import Namespace
+
+import tpcc
+from growth import Cluster
+from system import Cgroup, log
+
+NODES = (1, 2, 4)
+# The terminals per warehouse in the contended run. The others have one.
+CONTENTION = 8
+
+
+def measure(options, directory):
+    """Doubles the nodes and the shards of one cluster under load, and then doubles the load."""
+    each = options.warehouses
+    options = Namespace(**vars(options) | dict(warehouses=each * NODES[-1]))
+    files, steps, timeline = tpcc.generate(options, directory), [], []
+    with contextlib.ExitStack() as stack:
+        quota = options.quota
+        cgroups = {it: stack.enter_context(Cgroup(options.cgroup, it, cores=quota))
+                   for it in range(1, NODES[-1] + 1)}
+        cluster = stack.enter_context(Cluster(directory / "aspen", options, 1, 2))
+        cluster.start(1)
+        log("loading the tables")
+        rows = cluster.import_tables(files)
+        tpcc.wait_until_idle([cluster])
+        cgroups[1].add(cluster.processes[1].pid)
+        cluster.cgroups = cgroups
+        for nodes in NODES:
+            terminals = each * nodes
+            local = rate(cluster, "local", terminals, terminals)
+            contended = rate(cluster, "standard", max(1, terminals // CONTENTION), terminals)
+            with cluster.loaded(terminals, terminals) as clock:
+                time.sleep(options.seconds / 4)
+                started = clock()
+                time.sleep(options.seconds)
+                ended = clock()
+                if nodes < NODES[-1]:
+                    for node in range(nodes + 1, 2 * nodes + 1):
+                        cluster.start_node(node, "--join", cluster.address())
+                    cluster.reshard(2 * nodes)
+            step = dict(nodes=nodes, start=len(timeline) + started) | cluster.period(started, ended)
+            steps.append(step | dict(local=local, contended=contended))
+            log(steps[-1])
+            timeline += cluster.timeline
+        for cgroup in cgroups.values():
+            cgroup.lift()
+        tpcc.audit(cluster, files)
+        return dict(quota=quota, warehouses=each, contention=CONTENTION, percent=options.percent,
+                    rows=rows, steps=steps, timeline=timeline)
+
+
+def rate(cluster, mix, warehouses, terminals):
+    seconds = cluster.options.seconds / 2
+    with cluster.loaded(warehouses, terminals, mix) as clock:
+        time.sleep(seconds / 2)
+        started = clock()
+        time.sleep(seconds)
+        ended = clock()
+    return cluster.period(started, ended)["rate"]
