@@ -132,10 +132,10 @@ def parse():
         "parts", nargs="*", metavar="PART", help=f"{', '.join(growth.PARTS)}; all by default")
     command(
         "scaling", "grow one cluster from 1 to 4 nodes under TPC-C", *common,
-        ("--seconds", positive(float), 20, "duration of a measurement of the standard mix"),
+        ("--seconds", positive(float), 60, "duration of a measurement of the standard mix"),
         ("--warehouses", positive(int), 32, "number of warehouses and of terminals per node"),
         ("--percent", positive(int), 1, "share of the specified customers and items"),
-        ("--quota", positive(float), 0.3, "cores per node"),
+        ("--quota", positive(float), 0.4, "cores per node"),
         ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
     )
     command(

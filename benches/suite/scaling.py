@@ -15,6 +15,7 @@ from system import Cgroup, log
 NODES = (1, 2, 4)
 # The terminals per warehouse in the contended run. The others have one.
 CONTENTION = 8
+WARM_UP_SECONDS = 2
 
 
 def measure(options, directory):
@@ -38,7 +39,7 @@ def measure(options, directory):
             local = rate(cluster, "local", terminals, terminals)
             contended = rate(cluster, "standard", max(1, terminals // CONTENTION), terminals)
             with cluster.loaded(terminals, terminals) as clock:
-                time.sleep(options.seconds / 4)
+                time.sleep(WARM_UP_SECONDS)
                 started = clock()
                 time.sleep(options.seconds)
                 ended = clock()
@@ -58,10 +59,9 @@ def measure(options, directory):
 
 
 def rate(cluster, mix, warehouses, terminals):
-    seconds = cluster.options.seconds / 2
     with cluster.loaded(warehouses, terminals, mix) as clock:
-        time.sleep(seconds / 2)
+        time.sleep(WARM_UP_SECONDS)
         started = clock()
-        time.sleep(seconds)
+        time.sleep(cluster.options.seconds / 3)
         ended = clock()
     return cluster.period(started, ended)["rate"]

@@ -53,6 +53,9 @@ const QUERIES: &str = "--workload queries --nodes 3 --shards 8 --loss 0.002";
 /// The arguments under which no call on a hot key may starve.
 const HOT_KEYS: &str = "--workload hotkeys --nodes 3 --shards 4 --loss 0";
 
+/// The arguments under which a coordinator's node lacks replicas of some shards.
+const REMOTE_HOT_KEYS: &str = "--workload hotkeys --nodes 5 --shards 6 --loss 0";
+
 /// The arguments for the workload of idempotency keys.
 const IDEMPOTENCY: &str = "--workload idempotency --nodes 3 --shards 3 --loss 0.002";
 
@@ -355,6 +358,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::StaleCallReads | Bug::NoOverlay | Bug::IgnoreDependencies | Bug::UncheckedMembers => {
             "--workload hotkeys --shards 4"
         }
+        Bug::OverlappingRuns => REMOTE_HOT_KEYS,
         Bug::NeverReserve | Bug::OvertakeWaiters => HOT_KEYS,
         Bug::OldComponent => "--workload versions",
         Bug::ShortScan => "--workload numbers",
@@ -460,7 +464,9 @@ fn network_conditions(bug: Bug) -> &'static str {
 
 #[test]
 fn simulation_no_call_on_a_hot_key_starves() {
-    Simulator::build().must_pass(&[HOT_KEYS], SCENARIO_SEEDS);
+    for args in [HOT_KEYS, REMOTE_HOT_KEYS] {
+        Simulator::build().must_pass(&[args], SCENARIO_SEEDS);
+    }
 }
 
 #[test]

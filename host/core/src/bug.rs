@@ -282,10 +282,12 @@ pub enum Bug {
     TimerOnBoth,
     /// A restarted replica routes by the shard count in its node's configuration.
     ConfiguredRouter,
+    /// A group without reservations accepts a run that has missed an earlier member's write.
+    OverlappingRuns,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 130] = [
+    pub const ALL: [Bug; 131] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -416,6 +418,7 @@ impl Bug {
         Bug::SwitchWithPrepares,
         Bug::TimerOnBoth,
         Bug::ConfiguredRouter,
+        Bug::OverlappingRuns,
     ];
 
     /// Returns the name that the simulation's options use.

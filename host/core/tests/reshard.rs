@@ -102,6 +102,16 @@ fn late_import_never_replaces_a_newer_record() {
 }
 
 #[test]
+fn paused_timers_stay_paused_on_their_new_shard() {
+    let mut job = Job::begin(2, 1);
+    job.step(ReshardStep::Seal { attempt: 1 });
+    let paused = Settings { sealed_by: Some(1), timers_paused: true, ..Settings::default() };
+    assert_eq!([job.step(ReshardStep::Settings(paused)), job.step(SWITCH)], [DONE, DONE]);
+    job.sweep();
+    assert!(job.shard.model.header().timers_paused);
+}
+
+#[test]
 fn canceled_job_deletes_its_copies_and_cannot_begin_again() {
     let mut job = Job::begin(2, 1);
     job.import(7);

@@ -10,6 +10,7 @@ use aspen_client::{
     Client, ConsumerOptions, ErrorKind, Expiry, FirstRun, Invocation, Item, KeyRange, Lease,
     QuotaLimit, ReadAt, Retention, ScanOptions, Val, WatchFrom, ttl,
 };
+use aspen_core::limits::QUOTAS_MAX;
 use aspen_core::placement::{PlacementChange, Reshard, ReshardPhase};
 use aspen_net::{Handler, Purpose};
 use aspen_node::{NodeHandler, Timing};
@@ -246,6 +247,23 @@ async fn quotas_hold_and_only_an_administrator_reshards() {
     }
     let other = tenant(&cluster, &client, "other", &["observe"]).await.client;
     assert_eq!(other.admin().reshard(1).await.unwrap_err().kind(), ErrorKind::PermissionDenied);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn shrinking_is_refused_if_the_quotas_would_not_fit() {
+    let cluster = Cluster::with_shards(1, 2, Timing::default()).await;
+    let client = cluster.client().await;
+    let limit = Some(QuotaLimit { keys: Some(3), bytes: None });
+    let prefixes = Vec::from_iter((0..=QUOTAS_MAX).map(|it| format!("{{{it}}}*").parse().unwrap()));
+    for prefix in &prefixes {
+        client.admin().set_quota(prefix, limit).await.unwrap();
+    }
+    let error = client.admin().reshard(1).await.unwrap_err();
+    assert!(error.to_string().contains("quotas; the limit is"), "{error}");
+    client.admin().set_quota(&prefixes[0], None).await.unwrap();
+    reshard(&cluster, 1).await;
+    assert_eq!(client.admin().quotas().await.unwrap().len(), QUOTAS_MAX);
     cluster.stop().await;
 }
 

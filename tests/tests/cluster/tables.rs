@@ -50,6 +50,22 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, Error>, kind: ErrorKind, t
     assert!(error.kind() == kind && error.to_string().contains(text), "{:?} {error}", error.kind());
 }
 
+/// Each node has one shard, and caches the descriptors of the others.
+#[tokio::test]
+async fn calls_to_other_nodes_follow_a_schema_change() {
+    let cluster = Cluster::with_replicas(3, 3, 1, Timing::default()).await;
+    let client = cluster.client().await;
+    client.admin().wait_for_placement(|it| it.placement.is_settled()).await.unwrap();
+    let insert = |id, code| execute(&client, id, Insert, row(id, "red", Some(code), id));
+    for (first, indexes) in [(0, &["by_code"][..]), (12, &INDEXES), (24, &["by_code"])] {
+        upload(&client, &schema(1, indexes)).await.unwrap();
+        futures::future::try_join_all((first..first + 12).map(|id| insert(id, id))).await.unwrap();
+        assert_fails(insert(99, first).await, ErrorKind::FunctionError, "unique index by_code");
+        assert_eq!(audit(&client).await.unwrap().len(), first as usize + 12);
+    }
+    cluster.stop().await;
+}
+
 #[tokio::test]
 async fn global_unique_index_admits_one_of_many_concurrent_calls() {
     let (cluster, client) = start(&["by_code"], 0).await;

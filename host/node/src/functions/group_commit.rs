@@ -352,7 +352,8 @@ fn are_independent(members: &[Pending]) -> bool {
     let mut earlier = LockSet::default();
     members.iter().all(|pending| {
         let locks = Vec::from_iter(pending.member.split.locks().map(|(_, locks)| locks));
-        let is_disjoint = locks.iter().all(|it| earlier.conflict(it).is_none());
+        let is_disjoint = locks.iter().all(|it| earlier.conflict(it).is_none())
+            || is_injected(Bug::OverlappingRuns);
         earlier.writes.extend(locks.into_iter().flat_map(|it| it.writes));
         is_disjoint && pending.call.as_deref().is_none_or(|(_, run)| run.is_valid(&run.footprint))
     })
