@@ -43,6 +43,7 @@ mod invariants;
 mod join;
 mod links;
 mod network;
+mod overlap;
 mod plan;
 mod proposals;
 mod relapse;

@@ -358,7 +358,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::StaleCallReads | Bug::NoOverlay | Bug::IgnoreDependencies | Bug::UncheckedMembers => {
             "--workload hotkeys --shards 4"
         }
-        Bug::OverlappingRuns => REMOTE_HOT_KEYS,
+        Bug::OverlappingRuns => "--scenario overlap",
         Bug::NeverReserve | Bug::OvertakeWaiters => HOT_KEYS,
         Bug::OldComponent => "--workload versions",
         Bug::ShortScan => "--workload numbers",
@@ -464,7 +464,7 @@ fn network_conditions(bug: Bug) -> &'static str {
 
 #[test]
 fn simulation_no_call_on_a_hot_key_starves() {
-    for args in [HOT_KEYS, REMOTE_HOT_KEYS] {
+    for args in [HOT_KEYS, REMOTE_HOT_KEYS, "--scenario overlap"] {
         Simulator::build().must_pass(&[args], SCENARIO_SEEDS);
     }
 }

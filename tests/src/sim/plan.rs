@@ -203,6 +203,11 @@ impl Plan {
                 // The held steps would time out if the clocks delayed the historical reads.
                 self.skew_ms = self.skew_ms.min(50);
             }
+            Scenario::Overlap => {
+                self.workloads.clear();
+                (self.nodes, self.shards, self.loss) = (5, 5, 0.0);
+                self.latency = (Duration::from_micros(200), Duration::from_millis(2));
+            }
             Scenario::Relapse => {
                 self.workloads.clear();
                 (self.nodes, self.shards, self.loss, self.skew_ms) = (3, 1, 0.0, 0);

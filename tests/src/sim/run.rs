@@ -20,6 +20,7 @@ use super::faults::Attack;
 use super::hostile::attack_tenants;
 use super::invariants::{leaks, liveness, replicas};
 use super::operator::{lose_the_replacement, roll_back};
+use super::overlap::overlap_in_a_group;
 use super::plan::Plan;
 use super::quorum_loss::lose_quorum;
 use super::relapse::interrupt_recovery;
@@ -86,6 +87,7 @@ pub async fn run(
         Some(Scenario::Repair) => corrupt_each_replica(&cluster, &client, &trace).await,
         Some(Scenario::Lag) => catch_up_slowly(&cluster, &client, &trace).await,
         Some(Scenario::Switch) => hold_each_step(&site, &client).await,
+        Some(Scenario::Overlap) => overlap_in_a_group(&site, &client).await,
         None if plan.reshards => {
             let attack = Attack::new(&cluster, &plan, &trace).run(&client);
             futures::join!(attack, reshard_repeatedly(&site, &client));

@@ -47,11 +47,13 @@ pub enum Scenario {
     Lag,
     /// A reshard is held at each of its steps.
     Switch,
+    /// Calls on one account meet in a group that has no reservations.
+    Overlap,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 22] = [
+    pub const ALL: [Scenario; 23] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -74,5 +76,6 @@ impl Scenario {
         Scenario::Repair,
         Scenario::Lag,
         Scenario::Switch,
+        Scenario::Overlap,
     ];
 }

@@ -26,8 +26,9 @@ use madsim::time::sleep;
 use super::addresses::{CLIENTS, client_address, node_ip, socket_of};
 use super::hostile::connect;
 use super::join::until_done;
+use super::proposals::Resend;
 use super::reshard::{await_end, nothing_is_hidden, replay};
-use super::site::{Site, is_outage, retry_until_ok};
+use super::site::{Site, retry_until_ok};
 
 const FEW: u16 = 3;
 const MANY: u16 = 6;
@@ -78,14 +79,14 @@ async fn grow(site: &Site<'_>, client: &Client) {
         sleep(Duration::from_millis(200)).await;
         proposals.hold(Some(|_, it| matches!(step(it), Some(ReshardStep::Seal { .. }))));
         proposals.await_held().await;
-        replay_all(site).await;
+        replay_all(site, &proposals.steps()).await;
         use_both_layouts(site, client, stale).await
     };
     let (once, acknowledged) = futures::join!(once, rest);
 
     check_end(site, client, MANY).await;
     for (key, written) in keys("once").zip(once) {
-        assert!(written.as_ref().err().is_none_or(is_outage), "{written:?}");
+        assert!(written.is_ok(), "reshard: the outcome of a write is lost: {written:?}");
         let version = client.get(&key).await.unwrap().unwrap().version.get();
         assert_eq!(version, 2, "reshard: a write of {key} is not applied once");
     }
@@ -103,6 +104,7 @@ async fn grow(site: &Site<'_>, client: &Client) {
 /// Keeps the sources sealed after the targets have switched. Returns the keys that they accepted.
 async fn use_both_layouts(site: &Site<'_>, client: &Client, stale: &Client) -> Vec<String> {
     let proposals = &site.cluster.network.proposals;
+    let before_seal = proposals.steps();
     proposals.hold(Some(|shard, it| {
         shard.get() < FEW && matches!(step(it), Some(ReshardStep::Switch { .. }))
     }));
@@ -125,7 +127,8 @@ async fn use_both_layouts(site: &Site<'_>, client: &Client, stale: &Client) -> V
     };
     let write = async {
         sleep(LONG_PAUSE).await;
-        replay_all(site).await;
+        // These entries advance the time of the sealed shards.
+        replay_all(site, &before_seal).await;
         let put = async |key: String| stale.put(&key, "").await.is_ok().then_some(key);
         let release = async {
             sleep(Duration::from_secs(1)).await;
@@ -190,7 +193,7 @@ async fn shrink_with_prepares(site: &Site<'_>, client: &Client) {
 
 async fn check_end(site: &Site<'_>, client: &Client, shards: u16) {
     assert_eq!(await_end(client).await, shards);
-    replay_all(site).await;
+    replay_all(site, &site.cluster.network.proposals.steps()).await;
     site.cluster.converge().await;
     nothing_is_hidden(site.cluster, client).await;
     let timers = client.timers().list(Default::default(), usize::MAX).await.unwrap();
@@ -201,8 +204,8 @@ async fn start(client: &Client, shards: u16) {
     until_done("starting a reshard", || client.admin().reshard(shards), |_| false).await;
 }
 
-async fn replay_all(site: &Site<'_>) {
-    for step in site.cluster.network.proposals.steps().iter().rev() {
+async fn replay_all(site: &Site<'_>, steps: &[Resend]) {
+    for step in steps.iter().rev() {
         replay(site.cluster, step).await;
     }
 }
