@@ -90,7 +90,7 @@ pub enum ReshardReply {
         is_scanned: bool,
         /// True if more changes remain than one request sends.
         is_behind: bool,
-        /// True if the shard has been written since the last request.
+        /// True if clients have written since the last request, and are not being slowed.
         is_busy: bool,
     },
     Prepared,

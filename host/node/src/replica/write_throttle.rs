@@ -24,9 +24,14 @@ impl WriteThrottle {
         *self.limit.lock() = Some((writes, Instant::now() + time));
     }
 
-    /// Ends the limit after `time` at the latest.
-    pub fn end_in(&self, time: Duration) {
-        self.limit.lock().iter_mut().for_each(|it| it.1 = it.1.min(Instant::now() + time));
+    /// Ends the limit.
+    pub fn lift(&self) {
+        *self.limit.lock() = None;
+    }
+
+    /// True if the clients have used up the limit.
+    pub fn is_reached(&self) -> bool {
+        self.limit.lock().is_some_and(|(left, _)| left == 0)
     }
 
     /// True while there is a limit.
@@ -65,7 +70,10 @@ mod tests {
         assert_eq!([2, 5, 1].map(is_admitted), [true, true, false]);
         throttle.limit(1, hour);
         assert_eq!([1, 1].map(is_admitted), [true, false]);
-        throttle.end_in(Duration::ZERO);
+        assert!(throttle.is_reached());
+        throttle.lift();
+        assert!(is_admitted(1) && !throttle.is_reached());
+        throttle.limit(0, Duration::ZERO);
         assert!(is_admitted(1) && !throttle.is_on());
     }
 }

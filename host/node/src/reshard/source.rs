@@ -108,6 +108,8 @@ impl Source<'_> {
             let sent = ReshardStep::Sent { through, page };
             propose(self.node, self.change, self.replica.id, sent).await?;
         }
+        // Clients that wait for the copy gain nothing if it pauses.
+        let is_busy = is_busy && !self.replica.write_throttle.is_on();
         Ok(ReshardReply::Copied { is_scanned, is_behind, is_busy })
     }
 
@@ -143,13 +145,7 @@ impl Source<'_> {
                 ReshardError::Outdated
             });
         };
-        let started = Instant::now();
-        if bytes > RESHARD_BACKLOG_BYTES {
-            // The next writes are assumed to be as large as these.
-            let writes = read.through.get().saturating_sub(after.get());
-            let allowed = writes * RESHARD_BACKLOG_BYTES as u64 / bytes as u64;
-            replica.write_throttle.limit(allowed.max(1), RESHARD_THROTTLE_MAX);
-        }
+        self.throttle(read.through.get().saturating_sub(after.get()), bytes);
         let keys: Arc<[Key]> = keys.into_iter().collect();
         let mut sent = 0;
         while sent < keys.len() && !is_injected(Bug::SkipChanges) {
@@ -161,9 +157,19 @@ impl Source<'_> {
             self.send_records(export).await?;
             sent += count;
         }
-        // Clients do not refill the backlog before the next step can have started.
-        replica.write_throttle.end_in(started.elapsed());
         Ok(read.through)
+    }
+
+    /// Slows the clients until the next step if their last `writes` were too much for one step, or
+    /// would have been. The next writes are assumed to be as large.
+    fn throttle(&self, writes: u64, bytes: usize) {
+        let throttle = &self.replica.write_throttle;
+        let allowed = (writes * RESHARD_BACKLOG_BYTES as u64).checked_div(bytes as u64);
+        let is_needed = throttle.is_reached() || bytes > RESHARD_BACKLOG_BYTES;
+        match allowed.filter(|_| is_needed) {
+            Some(allowed) => throttle.limit(allowed.max(1), RESHARD_THROTTLE_MAX),
+            None => throttle.lift(),
+        }
     }
 
     async fn send_records(&self, mut export: Export) -> Result<(), ReshardError> {
@@ -270,6 +276,7 @@ impl Source<'_> {
             Ok(())
         };
         let ((), is_counted) = futures::try_join!(changes, self.send_settings(Some(attempt)))?;
+        self.replica.write_throttle.lift();
         if !is_counted || !reshard.is_scanned {
             return Err(ReshardError::Outdated);
         }
