@@ -16,7 +16,7 @@ use aspen_core::function::{Call, CallEndKind, CallReport, CallResult, Functions}
 use aspen_core::ids::{ComponentHash, Name, Revision, ShardId, Timestamp};
 use aspen_core::state::Header;
 use aspen_core::sync::Mutex;
-use aspen_core::view::{Alias, Components, HostError};
+use aspen_core::view::{Alias, Components, HostError, View};
 use aspen_protocol::ErrorReply;
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -205,8 +205,12 @@ async fn serve(
 ) -> Result<Found, ErrorReply> {
     match need {
         Need::Component(hash) => {
-            let component = home.reader.fetch(move |view, _| view.components().component(&hash));
-            Ok(Found { component: component.await.map_err(failed)?, ..Found::default() })
+            let read = move |view: &dyn View, _: Header| view.components().component(&hash);
+            // Other guests wait for this one to compile the component. In the simulator, that
+            // blocks the only thread that runs tasks, so none may start in the meantime.
+            let component =
+                if cfg!(madsim) { home.reader.read(read) } else { home.reader.fetch(read).await };
+            Ok(Found { component: component.map_err(failed)?, ..Found::default() })
         }
         Need::Records(fetches) => {
             let all = fetches.into_iter().map(|(shard, it)| fetch(runner, state, shard, it));
