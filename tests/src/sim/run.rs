@@ -55,9 +55,15 @@ pub async fn run(
     }
     let client = harness_client(&cluster, &plan).await;
     let site = Site::new(&cluster, &plan, components, &trace, 1);
+    // Each lost datagram costs a timeout. An upload to many shards then rarely ends within one
+    // request, and repeating the setup can take most of the run.
+    if plan.shards > 4 {
+        set_datagram_loss(&plan, 0.0);
+    }
     for workload in &plan.workloads {
         workload.prepare(&client, &site).await;
     }
+    set_datagram_loss(&plan, plan.loss);
     let site = Site::new(&cluster, &plan, site.components, &trace, 1);
     trace.event("the clients start");
     let started = plan.workloads.iter().map(|workload| workload.start(&site));
