@@ -35,6 +35,7 @@ mod diverge;
 mod fault_kind;
 mod faults;
 mod directories;
+mod flood;
 mod hostile;
 mod skew;
 mod operator;

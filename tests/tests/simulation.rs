@@ -434,6 +434,7 @@ fn reshard_conditions(bug: Bug) -> Option<String> {
         | Bug::SwitchWithPrepares
         | Bug::TimerOnBoth
         | Bug::ConfiguredRouter => return Some("--scenario switch".into()),
+        Bug::UnthrottledWriters => return Some("--scenario flood".into()),
         _ => return None,
     };
     Some(format!("--reshards true --fault clockjump --nodes 3 --workload {workload}"))
@@ -444,6 +445,7 @@ fn simulation_reshards_uphold_every_invariant() {
     let simulator = Simulator::build();
     simulator.must_pass(&["--reshards true"], CROSS_SHARD_SEEDS);
     simulator.must_pass(&["--scenario switch"], SCENARIO_SEEDS);
+    simulator.must_pass(&["--scenario flood"], SCENARIO_SEEDS);
     for args in [TABLES, IDEMPOTENCY, SUBSCRIPTIONS, QUERIES] {
         simulator.must_pass(&["--reshards true", args], 1..4);
     }

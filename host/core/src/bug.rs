@@ -284,10 +284,12 @@ pub enum Bug {
     ConfiguredRouter,
     /// A group without reservations accepts a run that has missed an earlier member's write.
     OverlappingRuns,
+    /// A source of a reshard does not slow the clients that outpace its copy.
+    UnthrottledWriters,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 131] = [
+    pub const ALL: [Bug; 132] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -419,6 +421,7 @@ impl Bug {
         Bug::TimerOnBoth,
         Bug::ConfiguredRouter,
         Bug::OverlappingRuns,
+        Bug::UnthrottledWriters,
     ];
 
     /// Returns the name that the simulation's options use.

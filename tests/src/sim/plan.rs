@@ -196,7 +196,7 @@ impl Plan {
                 (self.nodes, self.shards, self.loss, self.skew_ms) = (3, 3, 0.0, 0);
                 self.latency = (Duration::from_millis(1), Duration::from_millis(5));
             }
-            Scenario::Switch => {
+            Scenario::Switch | Scenario::Flood => {
                 self.workloads.clear();
                 (self.nodes, self.shards, self.loss, self.wrong_clock) = (3, 3, 0.0, None);
                 self.latency = (Duration::from_micros(200), Duration::from_millis(2));

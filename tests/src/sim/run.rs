@@ -17,6 +17,7 @@ use super::comeback::come_back_empty;
 use super::directories::mishandle_directories;
 use super::diverge::diverge;
 use super::faults::Attack;
+use super::flood::outpace_the_copy;
 use super::hostile::attack_tenants;
 use super::invariants::{leaks, liveness, replicas};
 use super::operator::{lose_the_replacement, roll_back};
@@ -94,6 +95,7 @@ pub async fn run(
         Some(Scenario::Lag) => catch_up_slowly(&cluster, &client, &trace).await,
         Some(Scenario::Switch) => hold_each_step(&site, &client).await,
         Some(Scenario::Overlap) => overlap_in_a_group(&site, &client).await,
+        Some(Scenario::Flood) => outpace_the_copy(&site, &client).await,
         None if plan.reshards => {
             let attack = Attack::new(&cluster, &plan, &trace).run(&client);
             futures::join!(attack, reshard_repeatedly(&site, &client));

@@ -49,11 +49,13 @@ pub enum Scenario {
     Switch,
     /// Calls on one account meet in a group that has no reservations.
     Overlap,
+    /// A client writes faster than a reshard copies.
+    Flood,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 23] = [
+    pub const ALL: [Scenario; 24] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -77,5 +79,6 @@ impl Scenario {
         Scenario::Lag,
         Scenario::Switch,
         Scenario::Overlap,
+        Scenario::Flood,
     ];
 }

@@ -50,14 +50,19 @@ pub async fn hold_each_step(site: &Site<'_>, client: &Client) {
         let later = FirstRun::After(1 << 30);
         client.timers().set("probe", &key, "ring", &args, later, None).await.unwrap();
     }
-    let leaders = || (0..FEW).filter_map(|shard| site.cluster.leader(ShardId::new(shard)));
-    while BTreeSet::from_iter(leaders()).len() < FEW.into() {
-        sleep(Duration::from_millis(100)).await;
-    }
+    await_distinct_leaders(site).await;
     grow(site, client).await;
     restart(site, client).await;
     shrink_with_prepares(site, client).await;
     check_end(site, client, FEW).await;
+}
+
+/// Waits until each node leads one shard, so that proposals between the shards use the network.
+pub async fn await_distinct_leaders(site: &Site<'_>) {
+    let leaders = || (0..FEW).filter_map(|shard| site.cluster.leader(ShardId::new(shard)));
+    while BTreeSet::from_iter(leaders()).len() < FEW.into() {
+        sleep(Duration::from_millis(100)).await;
+    }
 }
 
 async fn grow(site: &Site<'_>, client: &Client) {
@@ -200,7 +205,8 @@ async fn check_end(site: &Site<'_>, client: &Client, shards: u16) {
     assert_eq!(timers.len(), TAGS as usize, "reshard: a timer is lost or on two shards");
 }
 
-async fn start(client: &Client, shards: u16) {
+/// Starts a reshard.
+pub async fn start(client: &Client, shards: u16) {
     until_done("starting a reshard", || client.admin().reshard(shards), |_| false).await;
 }
 

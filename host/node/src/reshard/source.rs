@@ -166,7 +166,7 @@ impl Source<'_> {
         let throttle = &self.replica.write_throttle;
         let allowed = (writes * RESHARD_BACKLOG_BYTES as u64).checked_div(bytes as u64);
         let is_needed = throttle.is_reached() || bytes > RESHARD_BACKLOG_BYTES;
-        match allowed.filter(|_| is_needed) {
+        match allowed.filter(|_| is_needed && !is_injected(Bug::UnthrottledWriters)) {
             Some(allowed) => throttle.limit(allowed.max(1), RESHARD_THROTTLE_MAX),
             None => throttle.lift(),
         }

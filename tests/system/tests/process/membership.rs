@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use aspen_client::Client;
+use aspen_core::limits::NODES_MAX;
 
 use crate::backup::{copy, ok};
 use crate::recovery::{cluster, directories, until_healthy};
@@ -123,4 +124,24 @@ fn process_cluster_with_dead_shards_serves_stale_reads_and_its_other_shards() {
     let metrics = std::fs::read_to_string(file).unwrap();
     assert!(metrics.contains("aspen_check_problems{check=\"node_down\"} 2\n"), "{metrics}");
     runtime.shutdown_timeout(Duration::ZERO);
+}
+
+#[test]
+fn process_full_cluster_replaces_a_node_and_reshards_as_advised() {
+    let (_root, dirs) = directories(NODES_MAX + 1);
+    let (first, new) = (&dirs[0], &dirs[NODES_MAX]);
+    let mut servers = cluster(&dirs[..NODES_MAX], "1", "3");
+    servers.swap_remove(2).kill();
+    let (code, _, refusal) = run(first, &["node", "--data", path(new), "--join", path(first)]);
+    assert!(code != 0 && refusal.contains("join with --replace"), "{refusal}");
+    let replacement = start(new, &["--join", path(first), "--replace", "3"]);
+    replacement.says("node n3 is no longer a member; node n17 has replaced it");
+    until_healthy(new);
+
+    let advice = "run `aspen cluster reshard 16`";
+    assert!(ok(new, &["cluster", "doctor"]).contains(advice));
+    ok(new, &["cluster", "reshard", "16"]);
+    until_healthy(new);
+    assert!(!ok(new, &["cluster", "doctor"]).contains(advice));
+    assert_eq!(ok(new, &["get", "k1"]), "v1");
 }
