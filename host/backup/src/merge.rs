@@ -140,8 +140,8 @@ pub struct Reader {
     /// The new cluster's starting counters.
     floors: Floors,
     leases: BTreeMap<(ShardId, LeaseId), LeaseEntry>,
-    /// The TTLs that a reshard has moved, by the hashes of their keys.
-    moved_ttls: HashMap<u64, LeaseEntry>,
+    /// The TTLs that a reshard has moved, by the hashes of their keys, with their new shards.
+    moved_ttls: HashMap<u64, (ShardId, LeaseEntry)>,
     /// Keys whose lease or TTL expired shortly after the restore time, with their expiry times.
     ends: HashMap<Key, Timestamp>,
     /// The last lease number assigned on each shard.
@@ -261,11 +261,13 @@ impl Reader {
         for segment in self.restore_point.segments.iter().rev() {
             let Some(part) = &segment.leases else { continue };
             let mut reader = PartReader::open(&self.restore_point.changes, part)?;
+            let mut previous = None;
             while let Some((shard, lease)) = reader.lease_of()? {
                 let lease = self.as_of_time(lease, segment.until);
                 if shard == BY_KEY {
-                    self.moved_ttls.insert(lease.lease.get(), lease);
+                    self.moved_ttls.extend(previous.map(|it| (lease.lease.get(), it)));
                 } else {
+                    previous = Some((shard, lease));
                     self.leases.insert(listed_as(shard, lease.lease), lease);
                 }
             }
@@ -343,7 +345,9 @@ impl Reader {
         let ended = self.ends.get(key).map(|end| end.since(self.restore_point.time));
         let moved = || {
             let found = self.moved_ttls.get(&LeaseImage::key_hash(key));
-            found.filter(|_| is_private && ended.is_none()).map(|it| LeaseEntry { lease, ..*it })
+            let (to, entry) = found.filter(|_| is_private && ended.is_none())?;
+            let is_rewritten = *to == shard && lease > entry.lease;
+            (!is_rewritten).then_some(LeaseEntry { lease, ..*entry })
         };
         let left_ms = ended.unwrap_or(UNLISTED_MS).max(1);
         let unlisted =

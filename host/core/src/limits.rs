@@ -306,6 +306,11 @@ pub const CHANGE_LOG_MS_DEFAULT: u64 = 3_600_000;
 /// shard.
 pub const CHANGE_LOG_BYTES_DEFAULT: u64 = 64 << 20;
 
+/// The most by which a reshard that is behind or blocked lets a change log exceed its retention.
+/// Beyond this, the changes are discarded and the reshard is canceled, so that it cannot fill the
+/// disk. PostgreSQL's `max_slot_wal_keep_size` serves the same purpose.
+pub const CHANGE_LOG_HOLD_BYTES_MAX: u64 = 1 << 30;
+
 /// Number of parts into which the change log's retention is divided. The log is trimmed one part at
 /// a time, so it may exceed its retention by one part.
 pub const CHANGE_LOG_PARTS: u64 = 256;

@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::change::ChangeSet;
 use crate::ids::{Revision, Timestamp};
-use crate::limits::{CHANGE_LOG_BYTES_DEFAULT, CHANGE_LOG_MS_DEFAULT, CHANGE_LOG_PARTS};
+use crate::limits::{
+    CHANGE_LOG_BYTES_DEFAULT, CHANGE_LOG_HOLD_BYTES_MAX, CHANGE_LOG_MS_DEFAULT, CHANGE_LOG_PARTS,
+};
 
 /// Retention limits. Changes are kept until either limit is exceeded; a limit of 0 disables the
 /// change log.
@@ -70,7 +72,7 @@ pub struct ChangeLogStatus {
     /// The number of bytes counted against the retention limit.
     pub bytes: u64,
     /// The revision after which a reshard has yet to copy the changes. They are kept regardless of
-    /// the retention.
+    /// the retention, up to [`CHANGE_LOG_HOLD_BYTES_MAX`].
     pub hold: Option<Revision>,
 }
 
@@ -200,7 +202,8 @@ impl ChangeLog {
     pub fn compact(&mut self, now: Timestamp) {
         let Retention { ms, bytes } = self.retention;
         while let Some(oldest) = self.parts.front().copied()
-            && self.hold.is_none_or(|held| oldest.last <= held)
+            && (self.hold.is_none_or(|held| oldest.last <= held)
+                || self.bytes > bytes.saturating_add(CHANGE_LOG_HOLD_BYTES_MAX))
             && (now.since(oldest.ended) > ms || (self.bytes > bytes && self.parts.len() > 1))
         {
             self.parts.pop_front();
@@ -278,6 +281,22 @@ mod tests {
         assert!((3990..=4000).contains(&log.horizon().get()), "{:?}", log.horizon());
         log.compact(Timestamp::new(6001));
         assert_eq!((log.horizon(), log.status().bytes), (Revision::new(5000), 0));
+    }
+
+    #[test]
+    fn hold_outlasts_the_retention_up_to_a_limit() {
+        let mut log = log(u64::MAX, 1 << 20);
+        log.hold(Revision::default(), Timestamp::default());
+        let mut large = set(0, 0);
+        large.changes = vec![large.changes[0].clone(); 4_000];
+        let bytes = large.bytes() as u64;
+        let limit = CHANGE_LOG_HOLD_BYTES_MAX + (1 << 20);
+        for revision in 1..2 * limit / bytes {
+            large.revision = Revision::new(revision);
+            log.record(&large, Timestamp::default());
+            assert!(log.status().bytes <= limit);
+            assert_eq!(log.horizon() == Revision::default(), revision * bytes <= limit);
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
 use crate::cross_shard::locks::unlocked;
-use crate::limits::{REQUEST_ROUND_TRIPS, RESERVE_WAIT, WAITER_RETRY_WAIT};
+use crate::limits::{PREPARE_WAIT, REQUEST_ROUND_TRIPS, RESERVE_WAIT, WAITER_RETRY_WAIT};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::LocalNode;
 
@@ -26,6 +26,10 @@ pub async fn propose(
     layout: LayoutId,
     command: Command,
 ) -> Result<Bytes, ReplicaError> {
+    if matches!(command, Command::Prepare(_)) && replica.write_throttle.is_on() {
+        // The wait is bounded, because the transaction may hold locks on other shards.
+        let _ = Box::pin(timeout(PREPARE_WAIT / 3, replica.write_throttle.admit(1))).await;
+    }
     if let Command::Prepare(Prepare { txn, owner, priority: None, .. }) = &command {
         yield_to_waiters(node, replica, txn.started, *owner).await;
     }

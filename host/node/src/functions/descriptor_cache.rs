@@ -8,16 +8,17 @@ use std::collections::BTreeMap;
 
 use aspen_core::codec::encoded_len;
 use aspen_core::cross_shard::{Fetch, Fetched};
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LayoutId, ShardId};
 use aspen_core::key::Key;
 use aspen_core::placement::is_descriptor_key;
 use aspen_core::sync::Mutex;
 
 use crate::limits::{CACHED_DESCRIPTOR_BYTES_MAX, CACHED_DESCRIPTORS_MAX};
 
-/// The cache of one node. A descriptor's key identifies its shard.
+/// The cache of one node. A descriptor's key identifies its shard. A shard that a reshard adds
+/// gets the descriptor with shard 0's revision, so a revision identifies it only within a layout.
 #[derive(Default)]
-pub struct DescriptorCache(Mutex<BTreeMap<Key, Fetched>>);
+pub struct DescriptorCache(Mutex<BTreeMap<Key, (LayoutId, Fetched)>>);
 
 impl DescriptorCache {
     /// Returns the key if the fetches read one descriptor and nothing else.
@@ -26,17 +27,17 @@ impl DescriptorCache {
         keys.first().filter(|key| keys.len() == 1 && is_descriptor_key(key.as_bytes()))
     }
 
-    pub fn get(&self, key: &Key) -> Option<Fetched> {
-        self.0.lock().get(key).cloned()
+    pub fn get(&self, layout: LayoutId, key: &Key) -> Option<Fetched> {
+        self.0.lock().get(key).filter(|it| it.0 == layout).map(|it| it.1.clone())
     }
 
-    pub fn insert(&self, key: Key, fetched: &Fetched) {
+    pub fn insert(&self, layout: LayoutId, key: Key, fetched: &Fetched) {
         let mut all = self.0.lock();
         if all.len() >= CACHED_DESCRIPTORS_MAX {
             all.clear();
         }
         if encoded_len(fetched) <= CACHED_DESCRIPTOR_BYTES_MAX {
-            all.insert(key, fetched.clone());
+            all.insert(key, (layout, fetched.clone()));
         }
     }
 

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use aspen_core::apply::{Resolved, resolve};
 use aspen_core::cross_shard::{CrossShardCall, Fetch, Fetched, GroupView, Run, Source};
 use aspen_core::function::{Call, CallEndKind, CallReport, CallResult, Functions};
-use aspen_core::ids::{ComponentHash, Name, Revision, ShardId, Timestamp};
+use aspen_core::ids::{ComponentHash, LayoutId, Name, Revision, ShardId, Timestamp};
 use aspen_core::state::Header;
 use aspen_core::sync::Mutex;
 use aspen_core::view::{Alias, Components, HostError, View};
@@ -49,7 +49,8 @@ pub struct ShardReads<'a> {
     /// Set if this thread may read local replicas itself.
     local: Option<(Arc<LocalNode>, Revisions)>,
     pub descriptors: Arc<DescriptorCache>,
-    uses_descriptors: bool,
+    /// The layout of the cached descriptors, if they may be used.
+    cached: Option<LayoutId>,
     ask: &'a dyn Fn(Need) -> Option<Result<Found, ErrorReply>>,
     /// The first failure. Later requests fail at once, instead of each waiting for a timeout.
     error: RefCell<Option<ErrorReply>>,
@@ -85,14 +86,14 @@ pub async fn with_shards<'a, T: Send + 'static>(
     };
     let local = revisions.filter(|_| !cfg!(madsim)).map(|it| (node.clone(), it));
     let descriptors = runner.descriptors.clone();
-    let uses_descriptors = matches!(state, ReadState::Any);
+    let cached = matches!(state, ReadState::Any).then(|| node.router().layout());
     let permit = &Mutex::new(permit);
     let state = &state;
     let slot = release_if_slow(permit, slot).await;
     let serve = |need| release_if_slow(permit, serve(runner, home, state, need));
     let work = move |ask: &dyn Fn(Need) -> Option<Result<Found, ErrorReply>>| {
         let (error, suspended) = Default::default();
-        work(&ShardReads { functions, local, descriptors, uses_descriptors, ask, error, suspended })
+        work(&ShardReads { functions, local, descriptors, cached, ask, error, suspended })
     };
     slot.run(work, serve).await
 }
@@ -170,13 +171,14 @@ impl Source for ShardReads<'_> {
                 .map(|(shard, fetch)| fetch_local(node, revisions, *shard, fetch))
                 .collect()
         });
-        let key = DescriptorCache::key_of(&fetches).filter(|_| self.uses_descriptors).cloned();
-        if let Some(found) = local.or_else(|| Some(vec![self.descriptors.get(key.as_ref()?)?])) {
+        let key = self.cached.zip(DescriptorCache::key_of(&fetches).cloned());
+        let cached = || key.as_ref().and_then(|(layout, key)| self.descriptors.get(*layout, key));
+        if let Some(found) = local.or_else(|| Some(vec![cached()?])) {
             return Ok(found);
         }
         let found = self.suspend(Need::Records(fetches))?.records;
-        if let Some((key, fetched)) = key.zip(found.first()) {
-            self.descriptors.insert(key, fetched);
+        if let Some(((layout, key), fetched)) = key.zip(found.first()) {
+            self.descriptors.insert(layout, key, fetched);
         }
         Ok(found)
     }

@@ -137,7 +137,14 @@ impl Driver<'_> {
         let started = Instant::now();
         let limit = self.node.timing().allow(pause_max, 4 * OPERATION_ROUND_TRIPS);
         let votes = timeout(limit, self.seal(attempt)).await;
-        let (revision, time) = votes.map_err(|_| ReshardError::Outdated)??;
+        let too_slow = |_| match pause_max {
+            RESHARD_PAUSE_MAX => ReshardError::Blocked(format!(
+                "the switch needs a pause of more than {} s; reduce the load, or cancel",
+                RESHARD_PAUSE_MAX.as_secs()
+            )),
+            _ => ReshardError::Outdated,
+        };
+        let (revision, time) = votes.map_err(too_slow)??;
         let layout = ShardLayout { router: self.change.to, revision, time };
         let decide = |job: &mut Reshard, layouts: &mut Vec<ShardLayout>| {
             if job.attempt == attempt {

@@ -48,11 +48,13 @@ pub async fn serve(
     let source = Source { node, replica, change };
     // A new leader may not have applied the driver's last step.
     replica.confirm_and_apply().await.map_err(|_| unresponsive(replica.id))?;
-    match request {
+    let reply = match request {
         ReshardRequest::Copy { scans } => source.copy(scans).await,
         ReshardRequest::Prepare => source.send_settings(None).await.map(|_| ReshardReply::Prepared),
         ReshardRequest::Vote { attempt } => source.vote(attempt).await,
-    }
+    };
+    // Slowing the clients does not help a job that is blocked.
+    reply.inspect_err(|_| replica.write_throttle.lift())
 }
 
 /// Reports a shard's size and its progress.
@@ -137,7 +139,8 @@ impl Source<'_> {
         };
         let found = replica.reader.fold_changes(after, (BTreeSet::new(), 0), collect).await;
         let Ok(((keys, bytes), read)) = found.map_err(self.failed())? else {
-            let reason = format!("the change log of {shard} was discarded: reshard again");
+            let reason =
+                format!("{shard} has discarded changes that were not copied: reshard again");
             let is_lost = self.hold()? == after;
             return Err(if is_lost {
                 ReshardError::Impossible(reason)
