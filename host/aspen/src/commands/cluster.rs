@@ -358,7 +358,7 @@ async fn status(client: &Client, all: bool, as_json: bool) -> Result<(), Failure
     match shards.len() - shown.len() {
         0 => Ok(()),
         hidden => print_line(&format!(
-            "{hidden} shards that are not moving are not shown; use --shards to list them"
+            "{hidden} shards whose replicas are not moving are not shown; use --shards to list them"
         )),
     }
 }

@@ -153,7 +153,7 @@ async fn follow(client: &Client, mut last: ReshardProgress) -> Result<ReshardPro
 
 fn progress_text(ReshardProgress { job, scanned, keys, .. }: &ReshardProgress) -> String {
     match (scanned * 100).checked_div(*keys) {
-        Some(percent) if job.problem.is_none() => format!("{job}: {percent}% of {keys} keys"),
+        Some(percent) if job.problem.is_none() => format!("{job}: {percent}% of about {keys} keys"),
         _ => job.to_string(),
     }
 }
@@ -207,7 +207,9 @@ fn plan_text(plan: &ReshardPlan) -> String {
     let ReshardPlan { from, to, keys, moving_keys, moving_bytes, .. } = *plan;
     let to = shards_text(to);
     let bytes = size(moving_bytes);
-    format!("from {from} to {to}: about {moving_keys} of {keys} keys move ({bytes} per replica)")
+    format!(
+        "from {from} to {to}: about {moving_keys} of {keys} keys move (up to {bytes} per replica)"
+    )
 }
 
 fn shards_text(shards: u16) -> String {

@@ -289,8 +289,8 @@ fn consumer(diagnosis: &Diagnosis<'_>) -> Vec<String> {
             )),
             ConsumerProgress::Behind(time) if diagnosis.now.since(time) > CONSUMER_LAG_MS_MAX => {
                 Some(format!(
-                    "consumer {name} is stuck at a change from {}: start a worker, or remove the \
-                     consumer with {delete}",
+                    "consumer {name} is behind, at a change from {}: start a worker if none is \
+                     catching up; if the consumer is no longer needed, remove it with {delete}",
                     exact_time(time)
                 ))
             }
@@ -429,7 +429,7 @@ mod tests {
         starts(consumer(ConsumerProgress::Expired, 0), "consumer: consumer mail has expired");
         let behind = ConsumerProgress::Behind(Timestamp::new(0));
         assert_eq!(consumer(behind, CONSUMER_LAG_MS_MAX), "");
-        starts(consumer(behind, CONSUMER_LAG_MS_MAX + 1), "consumer: consumer mail is stuck");
+        starts(consumer(behind, CONSUMER_LAG_MS_MAX + 1), "consumer: consumer mail is behind");
     }
 
     #[test]
