@@ -12,7 +12,7 @@ use madsim::time::sleep;
 
 use super::reshard::await_end;
 use super::site::Site;
-use super::switch::{await_distinct_leaders, start};
+use super::switch::{await_distinct_leaders, start, step};
 
 const SHARDS: u16 = 6;
 const VALUE_BYTES: usize = 256 << 10;
@@ -67,7 +67,7 @@ pub async fn outpace_the_copy(site: &Site<'_>, client: &Client) {
 
 /// Returns the size of the values, if the command imports records.
 fn imported_bytes(command: &Command) -> Option<usize> {
-    let Command::Reshard(_, ReshardStep::Import(import)) = command else { return None };
+    let ReshardStep::Import(import) = step(command)? else { return None };
     let records = import.records.iter().filter_map(|(_, record)| record.as_ref());
     Some(records.map(|it| it.value.as_bytes().len()).sum())
 }

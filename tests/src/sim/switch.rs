@@ -223,7 +223,8 @@ fn delay_responses(site: &Site<'_>, delay: Duration) {
     }
 }
 
-fn step(command: &Command) -> Option<&ReshardStep> {
+/// Returns the step of a reshard that a command is, if any.
+pub fn step(command: &Command) -> Option<&ReshardStep> {
     if let Command::Reshard(_, step) = command { Some(step) } else { None }
 }
 
