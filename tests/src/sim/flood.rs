@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use aspen_client::Client;
+use aspen_client::{Client, ErrorKind, KeyRange, Retention, WatchFrom, WatchOptions};
 use aspen_core::entry::{Command, ReshardStep};
 use madsim::time::sleep;
 
@@ -26,6 +26,7 @@ const BURST_TIME: Duration = Duration::from_secs(3);
 /// Runs the scenario on three nodes with three shards.
 pub async fn outpace_the_copy(site: &Site<'_>, client: &Client) {
     await_distinct_leaders(site).await;
+    client.admin().set_retention(Retention::NONE).await.unwrap();
     let router = client.router();
     let keys = (0..u32::MAX).map(|number| format!("flood/{number}"));
     let keys = keys.filter(|key| router.shard(key.as_bytes()).get() == 0).take(BURST);
@@ -48,6 +49,10 @@ pub async fn outpace_the_copy(site: &Site<'_>, client: &Client) {
     start(client, SHARDS).await;
     proposals.await_held().await;
     burst(1).await;
+    let from_start = WatchOptions::default().from(WatchFrom::Start);
+    let watch = client.watch(KeyRange::all(), from_start).await;
+    let is_refused = watch.is_err_and(|error| error.kind() == ErrorKind::Compacted);
+    assert!(is_refused, "reshard: a watch reads the changes that only the copy retains");
     proposals.hold(Some(|_, it| imported_bytes(it).is_some_and(|bytes| bytes >= VALUE_BYTES)));
     proposals.await_held().await;
     let observe = async {

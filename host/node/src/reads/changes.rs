@@ -75,6 +75,11 @@ pub async fn changes(
             let (after, through, next_layout) = (next.revision, next.revision, Some(next));
             return Ok(ChangesPage { sets: vec![], after, through, more: false, next_layout });
         }
+        // A reshard records changes even without a retention, but only for its own copy.
+        let log = replica.reader.status().change_log;
+        if !log.retention.is_on() {
+            return Err(compacted(log));
+        }
         let page = match page(&replica, after, &request).await {
             // The oldest change sets were compacted in the meantime.
             Err(ErrorReply::Compacted { horizon: Some(horizon) })
