@@ -147,9 +147,10 @@ impl<'a> Row<'a> {
     ) -> Result<Self, TableError> {
         let fields = &table.fields;
         let mut values = Values::missing(fields.len());
-        for (name, mut value) in entries {
+        for (usual, (name, mut value)) in entries.into_iter().enumerate() {
             let name = name.as_ref();
-            let at = position(fields, name)?;
+            let is_in_order = fields.get(usual).is_some_and(|it| it.name == name);
+            let at = if is_in_order { usual } else { position(fields, name)? };
             fields[at].ty.conform(&mut value).map_err(|error| error.within(name))?;
             if !values.spans[at].is_empty() {
                 return Err(Invalid.error(format!("duplicate field {name}")));
@@ -213,6 +214,12 @@ impl<'a> Row<'a> {
     /// Returns the value of a field, or null if the row has no such field.
     pub fn get(&self, name: &str) -> Value {
         self.values.get(&self.table.fields, name)
+    }
+
+    /// Returns the stored encoding (`codec.rs`) of the field at a position in the descriptor, which
+    /// must exist.
+    pub fn encoded(&self, at: usize) -> &[u8] {
+        self.values.encoded(at)
     }
 
     /// Returns true if a field has the same value in another row of the table.

@@ -307,6 +307,11 @@ pub(crate) fn check_size(bytes: usize) -> Result<(), TableError> {
 
 pub(crate) fn check_fields(fields: &[Field]) -> Result<(), TableError> {
     check_names("fields", fields.iter().map(|field| &field.name), FIELDS_MAX)?;
+    // SQL engines would reject such a table, or read the wrong column.
+    for (at, Field { name, .. }) in fields.iter().enumerate() {
+        let is_unique = !fields[..at].iter().any(|it| it.name.eq_ignore_ascii_case(name));
+        require!(is_unique, "the name of another field differs from {name} only in case");
+    }
     check_names("current and former fields", fields.iter().flat_map(Field::names), 2 * FIELDS_MAX)?;
     fields.iter().try_for_each(|field| field.validate().map_err(|error| error.within(&field.name)))
 }

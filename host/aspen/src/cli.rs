@@ -20,7 +20,7 @@ use crate::commands::values::timeout;
 use crate::commands::{
     audit, auth, backup, build, calls, changes, client_gen, cluster, components, dev, doctor,
     export, from_node, fuel_limit, import, keys, leases, logs, node, replay, replay_call, restore,
-    sign, status, table, test, timers, top, txn,
+    sign, sql, status, table, test, timers, top, txn,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -28,7 +28,7 @@ use crate::failure::{EXIT_CODES, Failure};
 pub const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Keys and values",
-        &["put", "get", "delete", "scan", "txn", "watch", "lease", "table", "data"],
+        &["put", "get", "delete", "scan", "txn", "watch", "lease", "table", "sql", "data"],
     ),
     ("Functions", &["new", "build", "test", "upload", "call", "query", "function"]),
     ("Operations", &["dev", "node", "status", "top", "cluster", "backup", "auth"]),
@@ -104,6 +104,8 @@ pub enum Command {
     /// Scan, import, export, check and drop tables.
     #[command(subcommand)]
     Table(table::TableCommand),
+    /// Query tables and keys with read-only SQL.
+    Sql(sql::Sql),
     /// Export and import data, or show a key's history.
     #[command(subcommand)]
     Data(DataCommand),
@@ -311,6 +313,10 @@ impl Cli {
             Command::Lease(options) => self.write(leases::run, options).await,
             Command::Table(command) if command.writes() => self.write(table::run, command).await,
             Command::Table(command) => self.read(table::run, command).await,
+            Command::Sql(options) if options.is_interactive() => {
+                self.connected(async |client| sql::run(client, options).await).await
+            }
+            Command::Sql(options) => self.read(sql::run, options).await,
             Command::Upload(options) => self.write(components::upload, options).await,
             Command::Call(options) => self.write(calls::call, options).await,
             Command::Query(options) if options.follow => {

@@ -51,6 +51,7 @@ pub mod restore;
 pub mod timers;
 pub mod status;
 pub mod table;
+pub mod sql;
 pub mod test;
 pub mod top;
 pub mod txn;

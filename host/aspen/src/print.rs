@@ -75,12 +75,18 @@ pub struct Table(comfy_table::Table);
 impl Table {
     /// Creates a table from comma-separated headings. A leading `>` right-aligns the column.
     pub fn new(headings: &str) -> Table {
+        let column = |it: &str| (it.trim_start_matches('>').into(), it.starts_with('>'));
+        Self::with_columns(headings.split(", ").map(column).collect())
+    }
+
+    /// Creates a table from headings, each with true if its column is right-aligned.
+    pub fn with_columns(headings: Vec<(String, bool)>) -> Table {
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING);
-        table.set_header(headings.split(", ").map(|it| it.trim_start_matches('>')));
-        for (column, heading) in table.column_iter_mut().zip(headings.split(", ")) {
+        table.set_header(headings.iter().map(|(heading, _)| heading));
+        for (column, (_, is_right)) in table.column_iter_mut().zip(headings) {
             column.set_padding((0, 2));
-            if heading.starts_with('>') {
+            if is_right {
                 column.set_cell_alignment(CellAlignment::Right);
             }
         }

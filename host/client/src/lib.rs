@@ -30,6 +30,7 @@
 //! - `scan`: ranges over all shards, in order
 //! - `get`: point reads
 //! - `watch`: live and historical key changes
+//! - `snapshot`: several scans at one point in time
 //! - `transaction`: atomic groups of reads and writes
 //! - `leases`: keys that are removed together
 //! - `consumer`: exactly-once change processing
@@ -64,6 +65,7 @@ mod scan;
 mod get;
 
 mod watch;
+mod snapshot;
 
 mod transaction;
 
@@ -133,6 +135,7 @@ pub use leases::{Lease, ttl};
 pub use options::{Options, ReadAt, SCAN_BUFFER_BYTES, ScanOptions};
 pub use reads::Records;
 pub use scan::{Scan, ScanPage};
+pub use snapshot::Snapshot;
 pub use store::KeyValueStore;
 pub use transaction::{Attempts, ClientTransaction, Transaction, TransactionReply};
 pub use watch::{ChangeBatch, OrderedWatch, Versions, Watch, WatchFrom, WatchOptions, Watermark};

@@ -23,12 +23,13 @@
 //! In every mode, a range within a single tag reads only one shard.
 
 mod source;
-mod view;
+pub(crate) mod view;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use aspen_core::ids::{Revision, ShardId};
@@ -44,7 +45,7 @@ use crate::error::Error;
 use crate::handles::Admin;
 use crate::options::{ReadAt, ScanOptions};
 use crate::scan::source::{PageSize, Source};
-use crate::scan::view::OpenView;
+use crate::scan::view::{OpenView, ShardView};
 
 /// One page of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -251,26 +252,30 @@ impl Scan {
         options: ScanOptions,
         reads_ahead: bool,
     ) -> Result<Scan, Error> {
+        let view = OpenView::open_at(client, &range, &shards, options.at).await?;
+        let part = |shard| view.as_ref()?.part(shard);
+        let scan = Self::start(client, &shards, &part, range, options, reads_ahead);
+        Ok(Scan { view, ..scan })
+    }
+
+    /// Begins a scan. `view` returns a shard's view, if any, which the caller keeps open.
+    pub(crate) fn start(
+        client: &Client,
+        shards: &[ShardId],
+        view: &dyn Fn(ShardId) -> Option<Arc<ShardView>>,
+        range: KeyRange,
+        options: ScanOptions,
+        reads_ahead: bool,
+    ) -> Scan {
         let ScanOptions { reverse, limit, at, .. } = options;
-        let snapshot = at == ReadAt::Snapshot;
-        let view = match at.historical() {
-            _ if shards.is_empty() => None,
-            Some(at) => Some(OpenView::open_historical(client, &range, &shards, at).await?),
-            None if snapshot => Some(OpenView::open(client, &range, &shards).await?),
-            None => None,
-        };
         let left = limit.unwrap_or(usize::MAX);
         let size = PageSize::new(shards.len(), left, reads_ahead);
-        let source = |shard: &ShardId| {
-            let holder = view.as_ref().map(|view| view.holder(*shard));
-            Source::new(*shard, holder, range.clone(), options, size)
-        };
+        let source =
+            |shard: &ShardId| Source::new(*shard, view(*shard), range.clone(), options, size);
         let mut sources: Vec<Source> = shards.iter().map(source).collect();
         sources.iter_mut().for_each(|source| source.fetch_if_due(client, left));
-        let client = client.clone();
-        let heads = BTreeMap::new();
-        Ok(Scan {
-            client,
+        Scan {
+            client: client.clone(),
             origin: None,
             options,
             reads_ahead,
@@ -278,12 +283,12 @@ impl Scan {
             reverse,
             left,
             sources,
-            heads,
+            heads: BTreeMap::new(),
             last: None,
             at,
-            view,
+            view: None,
             has_failed: false,
-        })
+        }
     }
 
     /// Returns up to [`SCAN_ENTRIES_MAX`] more entries, or `None` at the end of the range or the

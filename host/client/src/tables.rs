@@ -26,6 +26,7 @@ mod runner;
 mod check;
 mod tag_order;
 mod read;
+mod cursor;
 
 pub use aspen_core::state::{Allow, Job, JobFailure, JobPhase, JobSpec, JobTask};
 pub use aspen_tables::descriptor::{Descriptor, FormerVersion, IndexDescriptor, TableState};
@@ -37,6 +38,7 @@ pub use aspen_tables::value::Value as FieldValue;
 pub use aspen_tables::{TableError, TableErrorKind};
 
 pub use self::check::{CheckReport, Problem, ProblemKind};
-pub use self::import::{ImportMode, VERSION_FIELD, check_row_version};
+pub use self::cursor::RowCursor;
+pub use self::import::{ImportMode, ImportRow, VERSION_FIELD, check_row_version};
 pub use self::read::{Query, Row, RowChange, RowPage, RowWatch, Total};
 pub use crate::handles::{SchemaEvent, SchemaObserver, Tables};

@@ -4,6 +4,7 @@ mod changes;
 mod dependents;
 mod order;
 mod replicated;
+mod snapshots;
 
 use aspen_client::tables::{ImportMode, ProblemKind, Query, Row, Schema};
 use aspen_client::{

@@ -31,6 +31,7 @@ fn client_dependency_count_is_within_the_documented_limit() {
     let crates = crates_of("aspen-client");
     let simulator = crates.iter().find(|name| name.starts_with("madsim"));
     assert_eq!(simulator, None, "the simulator requires `--cfg madsim`");
+    assert_eq!(crates.iter().find(|name| name.starts_with("arrow")), None);
     // Also enforce a lower bound, because a limit far above the actual count would hide new crates.
     let allowed = CRATES_MAX - 3..=CRATES_MAX;
     assert!(allowed.contains(&crates.len()), "{} crates, {allowed:?} are allowed", crates.len());

@@ -4,6 +4,11 @@
 
 mod format;
 mod read;
+mod export;
+mod cell;
+mod mapping;
+mod reader;
+mod dry_run;
 mod import;
 mod jobs;
 
@@ -12,6 +17,9 @@ use aspen_client::{Client, ReadAt};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 
+pub use self::cell::CellParser;
+pub use self::format::csv_cell;
+pub use self::read::descriptor;
 use crate::commands::schema_progress::{REPEAT, SchemaProgress, schema_text};
 use crate::failure::Failure;
 use crate::print::{Table, bytes_json, emit, print_json, print_line};
@@ -30,9 +38,9 @@ pub enum TableCommand {
     /// Print rows by primary key or index, or print a count or sum.
     Scan(read::Scan),
     /// Write rows from JSON lines or CSV, and report each rejected line.
-    Import(import::Import),
-    /// Print a consistent snapshot of all rows as JSON lines or CSV.
-    Export(read::Export),
+    Import(Box<import::Import>),
+    /// Write a consistent snapshot of all rows as JSON lines, CSV or Arrow.
+    Export(export::Export),
     /// Verify that indexes, counts and sums match the rows; exit with 1 if problems remain.
     Check {
         #[command(flatten)]
@@ -81,7 +89,8 @@ impl TableCommand {
         match self {
             Self::List { .. } | Self::Describe(_) | Self::Scan(_) | Self::Export(_) => false,
             Self::Jobs(_) => false,
-            Self::Import(_) | Self::Cancel(_) | Self::Drop { .. } | Self::DropIndex { .. } => true,
+            Self::Import(options) => !options.dry_run,
+            Self::Cancel(_) | Self::Drop { .. } | Self::DropIndex { .. } => true,
             Self::Check { repair, .. } => *repair,
         }
     }
@@ -95,7 +104,7 @@ pub async fn run(client: &Client, command: &TableCommand) -> Result<(), Failure>
         TableCommand::Describe(target) => describe(client, target).await,
         TableCommand::Scan(options) => read::scan(client, options).await,
         TableCommand::Import(options) => import::run(client, options).await,
-        TableCommand::Export(options) => read::export(client, options).await,
+        TableCommand::Export(options) => export::run(client, options).await,
         TableCommand::Check { target, repair } => check(client, target, *repair).await,
         TableCommand::Jobs(options) => jobs::list(client, options).await,
         TableCommand::Cancel(options) => jobs::cancel(client, options).await,

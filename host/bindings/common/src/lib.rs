@@ -17,5 +17,5 @@ pub use arguments::{
 pub use calls::{CallKind, CallResult, Invocation, list_timers};
 pub use connection::Connection;
 pub use stream::{Event, Feed, LiveQuery, ScanRequest, Stream};
-pub use tables::{Datum, RowScan, Table, table_query};
+pub use tables::{Datum, RowScan, Selected, Table, table_query};
 pub use transaction::{Attempts, Builder};

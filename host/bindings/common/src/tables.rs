@@ -5,9 +5,11 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use aspen_client::tables::{FieldValue, Query, Row, Schema, Selection, Tables, Total, Type};
+use aspen_client::tables::{
+    Descriptor, FieldValue, Query, Row, RowCursor, Schema, Selection, Tables, Total, Type,
+};
 use aspen_client::typed::{Column, Decimal, Timestamp, Uuid};
-use aspen_client::{Client, Error, ReadAt};
+use aspen_client::{Client, Error, ErrorKind, ReadAt, Snapshot};
 
 use crate::arguments::{invalid, watch_from};
 use crate::connection::Connection;
@@ -24,6 +26,14 @@ pub struct Table {
 /// The remainder of a scan.
 pub struct RowScan {
     table: Arc<Table>,
+    query: Query,
+    at: ReadAt,
+}
+
+/// The rows that a query selects at one point in time. It holds no resources in the cluster.
+pub struct Selected {
+    table: Arc<Table>,
+    descriptor: Arc<Descriptor>,
     query: Query,
     at: ReadAt,
 }
@@ -72,6 +82,21 @@ impl Table {
         Stream::new(self.connection.clone(), RowScan { table: self, query, at })
     }
 
+    /// Fixes the snapshot of a query, and checks the query.
+    pub async fn select(self: Arc<Self>, query: Query, at: ReadAt) -> Result<Selected, Error> {
+        let at = if at == ReadAt::Snapshot { ReadAt::Latest } else { at };
+        let snapshot = self.snapshot(at).await?;
+        let descriptor = snapshot.describe(&self.name).await?;
+        snapshot.rows(&descriptor, &query)?;
+        let at = snapshot.at();
+        snapshot.close().await;
+        Ok(Selected { table: self, descriptor, query, at })
+    }
+
+    async fn snapshot(&self, at: ReadAt) -> Result<Snapshot, Error> {
+        self.client.snapshot(&[Snapshot::table_range(&self.name)], at).await
+    }
+
     /// Returns a count and a sum.
     pub async fn total(&self, query: Query, at: ReadAt) -> Result<Total, Error> {
         self.tables().total(&self.name, &query, at).await
@@ -87,6 +112,28 @@ impl Table {
     fn tables(&self) -> Tables<'_> {
         let tables = self.client.tables();
         self.declared.as_ref().map_or(tables, |schema| tables.declared(schema))
+    }
+}
+
+impl Selected {
+    /// Returns the table's schema in the snapshot.
+    pub fn descriptor(&self) -> Arc<Descriptor> {
+        self.descriptor.clone()
+    }
+
+    /// Returns the time of the snapshot. Without a change log, each pass has its own snapshot.
+    pub fn time(&self) -> Option<aspen_client::Timestamp> {
+        if let ReadAt::Time(time) = self.at { Some(time) } else { None }
+    }
+
+    /// Begins a pass over the rows.
+    pub async fn open(&self) -> Result<RowCursor, Error> {
+        let snapshot = self.table.snapshot(self.at).await?;
+        if snapshot.describe(&self.table.name).await? != self.descriptor {
+            let message = format!("the schema of {} has changed; select again", self.table.name);
+            return Err(Error::new(ErrorKind::FailedPrecondition, message));
+        }
+        snapshot.rows(&self.descriptor, &self.query)
     }
 }
 

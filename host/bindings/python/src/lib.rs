@@ -11,6 +11,7 @@ mod records;
 mod values;
 mod transaction;
 mod streams;
+mod frames;
 mod tables;
 mod client;
 

@@ -83,6 +83,11 @@ impl<T> ProcessLocal<T> {
         self.object.as_ref().filter(|_| self.process == std::process::id())
     }
 
+    /// Like [`Self::here`], but takes the object.
+    pub fn into_inner(mut self) -> Option<T> {
+        self.object.take_if(|_| self.process == std::process::id())
+    }
+
     /// Returns the object, or an error in a forked process.
     pub fn get(&self) -> PyResult<&T> {
         let text = "the process was forked after the client connected; reconnect in the child \
@@ -159,19 +164,23 @@ pub fn run<F>(event_loop: Loop<'_, '_>, work: F) -> PyResult<Py<PyAny>>
 where
     F: Future<Output = Result<Deferred, Error>> + Send + 'static,
 {
-    let threads = threads()?;
     match event_loop {
         Some(event_loop) => {
             let running = event_loop.get().running(event_loop.py())?;
-            Completions::begin(&running, &threads, Box::pin(work))
+            Completions::begin(&running, &threads()?, Box::pin(work))
         }
-        None => Python::attach(|py| wait(py, &threads, Box::pin(work))),
+        None => Python::attach(|py| block_on(py, work)?(py)),
     }
 }
 
-fn wait(py: Python<'_>, threads: &Handle, work: Work) -> Reply {
+/// Runs `work`, and waits for it without the GIL.
+pub fn block_on<T: Send + 'static>(
+    py: Python<'_>,
+    work: impl Future<Output = Result<T, Error>> + Send + 'static,
+) -> PyResult<T> {
+    let work: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(work);
     let (sender, mut receiver) = mpsc::channel();
-    let task = threads.spawn(async move {
+    let task = threads()?.spawn(async move {
         // Sending fails if a signal interrupted the caller, which drops the receiver.
         let _ = sender.send(work.await);
     });
@@ -182,7 +191,7 @@ fn wait(py: Python<'_>, threads: &Handle, work: Work) -> Reply {
         });
         receiver = back;
         match done {
-            Ok(done) => return finish(py, done),
+            Ok(done) => return done.map_err(exception),
             Err(RecvTimeoutError::Timeout) => py.check_signals().inspect_err(|_| task.abort())?,
             Err(RecvTimeoutError::Disconnected) => {
                 return Err(exception(Error::new(

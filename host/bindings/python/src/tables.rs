@@ -9,6 +9,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyFloat, PyString};
 
 use crate::arguments::{At, binary, to_read_at};
+use crate::frames;
 use crate::records::{datum, exact, instance};
 use crate::run::{Loop, ProcessLocal, Reply, defer, exception, plain, run, shared};
 use crate::streams::Feed;
@@ -52,6 +53,21 @@ impl Table {
             event_loop,
             async move { Ok(plain(RowScan(shared(table.scan(query, to_read_at(at)?))))) },
         )
+    }
+
+    fn select(
+        &self,
+        selection: Selection<'_>,
+        columns: Vec<String>,
+        at: At,
+        event_loop: Loop<'_, '_>,
+    ) -> Reply {
+        let table = self.0.get()?.clone();
+        let query = to_query(selection)?;
+        run(event_loop, async move {
+            let rows = table.select(query, to_read_at(at)?).await?;
+            Ok(plain(frames::Selection::new(rows, &columns)?))
+        })
     }
 
     fn total(&self, selection: Selection<'_>, at: At, event_loop: Loop<'_, '_>) -> Reply {

@@ -3,6 +3,7 @@
 //! Guarantees that each entry is returned once, in order, with at most two pages in memory. Out of
 //! scope: merging shards (`scan.rs`).
 
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::vec;
 
@@ -10,14 +11,14 @@ use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES};
 use aspen_core::view::{Item, Page};
-use aspen_protocol::{ErrorReply, ScanRequest};
+use aspen_protocol::ScanRequest;
 use futures::FutureExt;
 use tokio::task::JoinHandle;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::options::{SCAN_BUFFER_BYTES, ScanOptions};
-use crate::scan::view::Holder;
+use crate::scan::view::ShardView;
 
 /// The page size for one shard, and whether to prefetch.
 #[derive(Clone, Copy)]
@@ -31,8 +32,8 @@ pub struct PageSize {
 /// One shard of a scan.
 pub struct Source {
     shard: ShardId,
-    /// The node that holds the view of a consistent scan.
-    holder: Option<Holder>,
+    /// The view of a consistent scan.
+    view: Option<Arc<ShardView>>,
     options: ScanOptions,
     size: PageSize,
     /// The part of the range still to be fetched, if any.
@@ -44,7 +45,7 @@ pub struct Source {
 }
 
 /// An in-flight page request.
-struct Fetch(JoinHandle<Result<(Page, Option<Holder>), Error>>);
+struct Fetch(JoinHandle<Result<Page, Error>>);
 
 impl Drop for Fetch {
     fn drop(&mut self) {
@@ -58,7 +59,11 @@ impl PageSize {
     pub fn new(shards: usize, wanted: usize, reads_ahead: bool) -> PageSize {
         let shards = shards.max(1);
         let bytes = SCAN_PAGE_BYTES.min(SCAN_BUFFER_BYTES / (2 * shards));
-        let share = if reads_ahead || shards == 1 { wanted } else { (2 * wanted / shards).max(16) };
+        let share = if reads_ahead || shards == 1 {
+            wanted
+        } else {
+            (wanted.saturating_mul(2) / shards).max(16)
+        };
         PageSize { entries: share.min(SCAN_ENTRIES_MAX), bytes, reads_ahead }
     }
 }
@@ -67,14 +72,14 @@ impl Source {
     /// Creates a source for `range` on `shard`.
     pub fn new(
         shard: ShardId,
-        holder: Option<Holder>,
+        view: Option<Arc<ShardView>>,
         range: KeyRange,
         options: ScanOptions,
         size: PageSize,
     ) -> Source {
         Source {
             shard,
-            holder,
+            view,
             options,
             size,
             rest: Some(range),
@@ -135,8 +140,7 @@ impl Source {
         // The task panics only if there is a bug, and is aborted only when its handle is dropped.
         let page = ready!(fetch.0.poll_unpin(context)).map_err(|_| Error::protocol());
         self.fetch = None;
-        let (Page { revision, items, more }, holder) = page??;
-        self.holder = holder;
+        let Page { revision, items, more } = page??;
         if more && items.is_empty() {
             return Poll::Ready(Err(Error::protocol()));
         }
@@ -168,20 +172,11 @@ impl Source {
             view: None,
         };
         let client = client.clone();
-        let holder = self.holder;
+        let view = self.view.clone();
         self.fetch = Some(Fetch(tokio::spawn(async move {
-            let Some(holder) = holder else {
-                let page = client.read_page(scan).await?.map_err(|_| Error::protocol())?;
-                return Ok((page, None));
-            };
-            match (holder.page(&client, scan.clone()).await, at.historical()) {
-                // Another node can serve the same historical view.
-                (Err(error), Some(at)) if error.reply() == Some(&ErrorReply::ViewLost) => {
-                    let holder =
-                        Holder::open_historical(&client, scan.shard, &scan.range, at).await?;
-                    Ok((holder.page(&client, scan).await?, Some(holder)))
-                }
-                (page, _) => Ok((page?, Some(holder))),
+            match view {
+                Some(view) => view.page(&client, scan).await,
+                None => client.read_page(scan).await?.map_err(|_| Error::protocol()),
             }
         })));
     }

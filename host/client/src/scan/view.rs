@@ -4,10 +4,12 @@
 //! times out. Out of scope: how views are made consistent (`aspen-node`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::ids::{ShardId, ViewId};
 use aspen_core::key::KeyRange;
+use aspen_core::sync::Mutex;
 use aspen_core::view::{At, Page};
 use aspen_net::PeerAddr;
 use aspen_protocol::{ErrorReply, ScanRequest, TypedRequest, ViewInfo, request};
@@ -18,39 +20,63 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
+use crate::options::ReadAt;
 
 /// Delay before retrying an unresponsive node, whose connection may have broken.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A view of all shards of a scan.
 pub struct OpenView {
-    holders: BTreeMap<ShardId, Holder>,
+    parts: BTreeMap<ShardId, Arc<ShardView>>,
     /// Dropped when the scan ends.
     in_use: oneshot::Sender<()>,
     closed: JoinHandle<()>,
 }
 
+/// One shard's part of a view.
+pub struct ShardView {
+    /// `None` if each page opens and closes a view of its own.
+    holder: Mutex<Option<Holder>>,
+    /// What a historical view shows. If the view is lost, the shard's leader can open it again.
+    history: Option<(KeyRange, At)>,
+    /// Keeps concurrent reads from each opening a replacement.
+    reopening: tokio::sync::Mutex<()>,
+}
+
 /// The view of one shard, and the node that holds it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Holder {
+struct Holder {
     view: ViewId,
     node: PeerAddr,
 }
 
 impl OpenView {
-    /// Opens a view of `range`, which spans `shards`.
-    pub async fn open(
+    /// Opens the view of `range` that `at` needs, if any. The range spans `shards`.
+    pub async fn open_at(
+        client: &Client,
+        range: &KeyRange,
+        shards: &[ShardId],
+        at: ReadAt,
+    ) -> Result<Option<OpenView>, Error> {
+        match at.historical() {
+            _ if shards.is_empty() => Ok(None),
+            Some(at) => Self::open_historical(client, range, shards, at).await.map(Some),
+            None if at == ReadAt::Snapshot => Self::open(client, range, shards).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    async fn open(
         client: &Client,
         range: &KeyRange,
         shards: &[ShardId],
     ) -> Result<OpenView, Error> {
         let shard = if let [only] = shards { *only } else { ShardId::new(0) };
         let request = request::OpenView { shard, range: range.clone() };
-        Self::new(client, shards, send(client, shard, request).await?)
+        Self::new(client, shards, send(client, shard, request).await?, None)
     }
 
-    /// Opens a historical view of `range`, which spans `shards`.
-    pub async fn open_historical(
+    async fn open_historical(
         client: &Client,
         range: &KeyRange,
         shards: &[ShardId],
@@ -63,21 +89,29 @@ impl OpenView {
             Ok((*shard, Holder::open_historical(client, *shard, range, at).await?))
         };
         let holders = try_join_all(shards.iter().map(open)).await?;
-        Self::new(client, shards, holders.into_iter().collect())
+        Self::new(client, shards, holders.into_iter().collect(), Some((range.clone(), at)))
     }
 
     fn new(
         client: &Client,
         shards: &[ShardId],
         holders: BTreeMap<ShardId, Holder>,
+        history: Option<(KeyRange, At)>,
     ) -> Result<OpenView, Error> {
-        // One request closes the view on all of a node's shards.
-        let views: BTreeSet<Holder> = holders.values().copied().collect();
+        let part = |(shard, holder)| {
+            let holder = Mutex::new(Some(holder));
+            let reopening = tokio::sync::Mutex::new(());
+            (shard, Arc::new(ShardView { holder, history: history.clone(), reopening }))
+        };
+        let parts: BTreeMap<_, _> = holders.into_iter().map(part).collect();
+        let to_close = parts.clone();
         let (in_use, over) = oneshot::channel::<()>();
         let client = client.clone();
         let closed = tokio::spawn(async move {
             // Nothing is ever sent: dropping the sender is the signal.
             let _: Result<(), _> = over.await;
+            // One request closes the view on all of a node's shards.
+            let views: BTreeSet<Holder> = to_close.values().filter_map(|it| it.holder()).collect();
             let link = client.link();
             let close = |Holder { view, node }| async move {
                 link.send_to_node(&node, request::CloseView { view }).await
@@ -85,17 +119,16 @@ impl OpenView {
             // A node that misses this request closes the view after an idle timeout.
             join_all(views.into_iter().map(close)).await;
         });
-        let opened = OpenView { holders, in_use, closed };
-        if !shards.iter().all(|shard| opened.holders.contains_key(shard)) {
+        let opened = OpenView { parts, in_use, closed };
+        if !shards.iter().all(|shard| opened.parts.contains_key(shard)) {
             return Err(Error::protocol());
         }
         Ok(opened)
     }
 
-    /// Returns the node that holds the view of `shard`, which must be one of the shards that the
-    /// view was opened for.
-    pub fn holder(&self, shard: ShardId) -> Holder {
-        self.holders[&shard]
+    /// Returns the view of a shard, if it is one of those that the view was opened for.
+    pub fn part(&self, shard: ShardId) -> Option<Arc<ShardView>> {
+        self.parts.get(&shard).cloned()
     }
 
     /// Closes the view and waits until the nodes are notified.
@@ -103,6 +136,39 @@ impl OpenView {
         drop(self.in_use);
         // The task fails only when the runtime ends.
         let _: Result<(), _> = self.closed.await;
+    }
+}
+
+impl ShardView {
+    /// Returns a historical view that occupies a node only while a page is being read.
+    pub fn transient(range: KeyRange, at: At) -> Arc<ShardView> {
+        let reopening = tokio::sync::Mutex::new(());
+        Arc::new(ShardView { holder: Mutex::new(None), history: Some((range, at)), reopening })
+    }
+
+    /// Reads one page of the view.
+    pub async fn page(&self, client: &Client, scan: ScanRequest) -> Result<Page, Error> {
+        let Some(holder) = self.holder() else {
+            let (_, at) = self.history.as_ref().ok_or_else(Error::protocol)?;
+            // A task of its own closes the view even if the scan is dropped.
+            let page = tokio::spawn(Holder::only_page(client.clone(), scan, *at));
+            return page.await.map_err(|_| Error::protocol())?;
+        };
+        let page = holder.page(client, scan.clone()).await;
+        let is_lost = page.as_ref().is_err_and(|it| it.reply() == Some(&ErrorReply::ViewLost));
+        let Some((range, at)) = self.history.as_ref().filter(|_| is_lost) else { return page };
+        let turn = self.reopening.lock().await;
+        let holder = match self.holder().filter(|current| *current != holder) {
+            Some(reopened) => reopened,
+            None => Holder::open_historical(client, scan.shard, range, *at).await?,
+        };
+        *self.holder.lock() = Some(holder);
+        drop(turn);
+        holder.page(client, scan).await
+    }
+
+    fn holder(&self) -> Option<Holder> {
+        *self.holder.lock()
     }
 }
 
@@ -123,7 +189,7 @@ async fn send(
 
 impl Holder {
     /// Opens a historical view of `range` on one shard.
-    pub async fn open_historical(
+    async fn open_historical(
         client: &Client,
         shard: ShardId,
         range: &KeyRange,
@@ -133,8 +199,18 @@ impl Holder {
         send(client, shard, request).await?.remove(&shard).ok_or_else(Error::protocol)
     }
 
-    /// Reads one page of the view.
-    pub async fn page(self, client: &Client, scan: ScanRequest) -> Result<Page, Error> {
+    async fn only_page(client: Client, scan: ScanRequest, at: At) -> Result<Page, Error> {
+        let holder = Self::open_historical(&client, scan.shard, &scan.range, at).await?;
+        let page = holder.page(&client, scan).await;
+        // A node that misses this request closes the view after an idle timeout.
+        let _ = client
+            .link()
+            .send_to_node(&holder.node, request::CloseView { view: holder.view })
+            .await;
+        page
+    }
+
+    async fn page(self, client: &Client, scan: ScanRequest) -> Result<Page, Error> {
         let shard = scan.shard;
         let request = ScanRequest { view: Some(self.view), ..scan };
         let mut has_failed = false;

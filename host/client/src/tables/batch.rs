@@ -23,6 +23,9 @@ use crate::options::ReadAt;
 pub(super) struct Batch {
     /// True if writes also go to the copies of a replicated table.
     pub writes_copies: bool,
+    /// True if keys that have not been fetched are taken to be absent. The transaction conflicts if
+    /// one exists.
+    pub assumes_absent: bool,
     records: BTreeMap<Vec<u8>, Option<Record>>,
     writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The keys that the work has read.
@@ -34,6 +37,12 @@ impl Batch {
         let found = tables.client.get_many(keys.clone(), ReadAt::Latest).await?;
         self.records.extend(keys.into_iter().zip(found.records));
         Ok(())
+    }
+
+    /// Takes only these keys to be absent, and fetches any others.
+    pub fn assume_only(&mut self, keys: impl Iterator<Item = Vec<u8>>) {
+        self.assumes_absent = false;
+        self.records.extend(keys.map(|key| (key, None)));
     }
 
     /// Returns a fetched value, ignoring this batch's writes.
@@ -56,15 +65,17 @@ impl Batch {
             self.reads.clear();
             self.writes.clear();
             let result = work(self);
-            let missing = self.reads.iter().filter(|key| !self.records.contains_key(*key));
-            let missing: Vec<_> = missing.cloned().collect();
+            let is_missing =
+                |key: &&Vec<u8>| !self.assumes_absent && !self.records.contains_key(*key);
+            let missing: Vec<_> = self.reads.iter().filter(is_missing).cloned().collect();
             if missing.is_empty() {
                 break result;
             }
             self.fetch(tables, missing).await?;
         };
         let mut transaction = TransactionBuilder::new();
-        for (key, record) in self.records.iter().filter(|(key, _)| self.reads.contains(*key)) {
+        for key in &self.reads {
+            let record = self.records.get(key).unwrap_or(&None);
             // A marker that was found is written again. Validating it would let a frequently
             // written row starve the job.
             let is_marker = record.is_some() && is_change_marker(key);
@@ -83,7 +94,9 @@ impl Batch {
 
     /// Makes the transaction depend on a key.
     pub fn validate(&mut self, key: &[u8]) {
-        self.reads.insert(key.into());
+        if !self.reads.contains(key) {
+            self.reads.insert(key.into());
+        }
     }
 }
 

@@ -8,7 +8,9 @@ use aspen_tables::TableErrorKind::Invalid;
 use aspen_tables::descriptor::{Descriptor, TableState};
 use aspen_tables::guest::{decode_id, id_of};
 use aspen_tables::layout::{self, SEQUENCES};
+use aspen_tables::limits::FIELDS_MAX;
 use aspen_tables::row::Row;
+use aspen_tables::schema::Field;
 use aspen_tables::shadow::load;
 use aspen_tables::store::Store;
 use aspen_tables::value::Value;
@@ -32,12 +34,56 @@ pub enum ImportMode {
     Upsert,
 }
 
-type Fields = Vec<(String, Value)>;
+/// A row that has been checked and encoded for [`Tables::import_rows`].
+#[derive(Clone, Debug)]
+pub struct ImportRow {
+    key: Vec<u8>,
+    stored: Vec<u8>,
+    /// A bit for each field that the row names, by position.
+    named: u64,
+}
 
-struct Import {
-    table: Descriptor,
-    rows: Vec<Fields>,
+const _: () = assert!(FIELDS_MAX <= u64::BITS as usize);
+
+struct Import<'a> {
+    table: &'a Descriptor,
+    rows: Vec<ImportRow>,
     mode: ImportMode,
+}
+
+impl ImportRow {
+    /// Builds a row from the names and values of its fields. A [`VERSION_FIELD`] must be the
+    /// table's version.
+    ///
+    /// # Errors
+    /// `Invalid` if the row does not match the table, or is too large.
+    pub fn new<N: AsRef<str>>(
+        table: &Descriptor,
+        mut fields: Vec<(N, Value)>,
+    ) -> Result<Self, TableError> {
+        for (_, version) in fields.extract_if(.., |(name, _)| name.as_ref() == VERSION_FIELD) {
+            check_row_version(table, &version)?;
+        }
+        // A valid row names no field twice.
+        let is_complete = fields.len() == table.fields.len();
+        let is_named = |field: &Field| {
+            is_complete || field.names().any(|name| fields.iter().any(|it| it.0.as_ref() == name))
+        };
+        let named = table.fields.iter().rfold(0, |bits, it| bits << 1 | u64::from(is_named(it)));
+        let row = Row::new(table, fields)?;
+        Ok(Self { key: layout::row_key(&row)?, stored: row.encode()?, named })
+    }
+
+    /// Returns the row as it is stored.
+    pub fn stored(&self) -> &[u8] {
+        &self.stored
+    }
+
+    /// Returns a bit for each of the table's fields that the row names. The first field has the
+    /// least significant bit.
+    pub fn named(&self) -> u64 {
+        self.named
+    }
 }
 
 impl Tables<'_> {
@@ -51,22 +97,42 @@ impl Tables<'_> {
     pub async fn import(
         self,
         table: &str,
-        mut rows: Vec<Vec<(String, Value)>>,
+        rows: Vec<Vec<(String, Value)>>,
         mode: ImportMode,
     ) -> Result<Vec<(usize, TableError)>, Error> {
         let table = self.describe(table).await?;
-        let mut tasks = vec![];
+        let mut valid = vec![];
+        let mut positions = vec![];
         let mut rejections = vec![];
-        for (position, fields) in rows.iter_mut().enumerate() {
-            let version = fields.extract_if(.., |(name, _)| name == VERSION_FIELD).next();
-            let checked = version.map_or(Ok(()), |(_, it)| check_row_version(&table, &it));
-            match checked.and_then(|()| layout::row_key(&Row::new(&table, fields.clone())?)) {
-                Ok(key) => tasks.push(Task { position, key }),
+        for (position, fields) in rows.into_iter().enumerate() {
+            match ImportRow::new(&table, fields) {
+                Ok(row) => {
+                    valid.push(row);
+                    positions.push(position);
+                }
                 Err(error) => rejections.push((position, error)),
             }
         }
-        let import = Import { table, rows, mode };
-        rejections.extend(self.rewrite(&import.table.name, &import, tasks).await?);
+        let refused = self.import_rows(&table, valid, mode).await?;
+        rejections.extend(refused.into_iter().map(|(at, error)| (positions[at], error)));
+        rejections.sort_by_key(|(position, _)| *position);
+        Ok(rejections)
+    }
+
+    /// Like [`Self::import`], for rows that were built with the descriptor `table`.
+    ///
+    /// # Errors
+    /// Also `FailedPrecondition` if the table has been migrated or recreated since.
+    pub async fn import_rows(
+        self,
+        table: &Descriptor,
+        mut rows: Vec<ImportRow>,
+        mode: ImportMode,
+    ) -> Result<Vec<(usize, TableError)>, Error> {
+        let keys = rows.iter_mut().map(|row| std::mem::take(&mut row.key));
+        let tasks = keys.enumerate().map(|(position, key)| Task { position, key }).collect();
+        let mut rejections =
+            self.rewrite(&table.name, &Import { table, rows, mode }, tasks).await?;
         rejections.sort_by_key(|(position, _)| *position);
         Ok(rejections)
     }
@@ -87,11 +153,12 @@ pub fn check_row_version(table: &Descriptor, found: &Value) -> Result<(), TableE
     )))
 }
 
-impl Work for Import {
+impl Work for Import<'_> {
     const IS_VISIBLE: bool = true;
+    const EXPECTS_NEW_KEYS: bool = true;
 
     fn operations(&self) -> usize {
-        (3 + 2 * self.table.indexes.len()) * writes_per_key(&self.table)
+        (3 + 2 * self.table.indexes.len()) * writes_per_key(self.table)
     }
 
     fn is_serial(&self) -> bool {
@@ -102,7 +169,8 @@ impl Work for Import {
     async fn commit(&self, mut step: Step<'_>) -> Result<Rejections, Error> {
         let name = &self.table.name;
         let table = &live(name, Some(step.table))?;
-        if matches!(table.state, TableState::Draining | TableState::Switching) {
+        let is_switching = matches!(table.state, TableState::Draining | TableState::Switching);
+        if is_switching || table.epoch < self.table.epoch {
             return Err(Error::new(
                 ErrorKind::Conflict,
                 format!("the schema of {name} is changing"),
@@ -112,6 +180,10 @@ impl Work for Import {
             return Err(Error::precondition(format!(
                 "the version of {name} changed during the import; convert the remaining rows"
             )));
+        }
+        // Counts and sums are likely to exist, unlike the entries of other indexes.
+        if step.batch.assumes_absent && table.indexes.iter().any(|it| it.index.is_aggregate()) {
+            step.batch.assume_only(step.tasks.iter().map(|it| it.key.clone()));
         }
         let work = |batch: &mut Batch| {
             batch.validate(&step.descriptor_key);
@@ -123,17 +195,18 @@ impl Work for Import {
     }
 }
 
-impl Import {
+impl Import<'_> {
     fn write(&self, batch: &mut Batch, table: &Descriptor, task: &Task) -> Result<(), TableError> {
-        let fields = &self.rows[task.position];
-        let mut row = Row::new(table, fields.clone())?;
+        let ImportRow { stored, named, .. } = &self.rows[task.position];
+        let mut row = Row::decode(table, stored)?;
         let stored = batch.get(&task.key)?;
         if stored.is_some() && self.mode == ImportMode::Insert {
             return Err(duplicate(&row, None));
         }
         let before = stored.map(|stored| load(batch, table, &task.key, &stored)).transpose()?;
         if let Some(before) = &before {
-            row.keep_omitted(before, fields.iter().map(|(name, _)| name));
+            let fields = table.fields.iter().enumerate().filter(|(at, _)| named >> at & 1 == 1);
+            row.keep_omitted(before, fields.map(|(_, field)| &field.name));
         }
         replace(batch, &task.key, before.as_ref(), Some(&row))?;
         // Keep the tag's sequence, if it has one, from returning this id later.

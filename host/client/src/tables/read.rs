@@ -32,7 +32,7 @@ use crate::options::{ReadAt, ScanOptions};
 use crate::watch::{Watch, WatchFrom, WatchOptions};
 
 /// Maximum number of rows in a page of an index. They are fetched concurrently.
-const INDEX_PAGE_ROWS: usize = 128;
+pub(super) const INDEX_PAGE_ROWS: usize = 128;
 
 /// A row of a table.
 #[derive(Clone, Debug, PartialEq)]
@@ -193,16 +193,16 @@ fn snapshot_needs_time() -> Error {
 }
 
 /// A query, resolved against a descriptor.
-struct Resolved {
+pub(super) struct Resolved {
     index: Option<IndexDescriptor>,
     prefix: Vec<u8>,
-    range: KeyRange,
+    pub range: KeyRange,
     /// The position of the cursor, without the prefix.
     after: Option<Vec<u8>>,
 }
 
 impl Resolved {
-    fn new(table: &Descriptor, query: &Query, is_aggregate: bool) -> Result<Self, Error> {
+    pub fn new(table: &Descriptor, query: &Query, is_aggregate: bool) -> Result<Self, Error> {
         let index = query.index.as_ref().map(|name| table.index(name)).transpose()?;
         if index.is_some_and(|it| it.index.is_aggregate()) != is_aggregate {
             return Err(Error::invalid("counts and sums have totals; other indexes have rows"));

@@ -44,7 +44,7 @@ pub(super) struct Step<'a> {
     /// The shard's copy of the descriptor, which the transaction must validate.
     pub table: Descriptor,
     pub descriptor_key: Vec<u8>,
-    /// The keys of the tasks have been fetched.
+    /// The keys of the tasks have been fetched, or are assumed to be absent.
     pub batch: Batch,
     pub tasks: &'a [Task],
 }
@@ -53,6 +53,9 @@ pub(super) struct Step<'a> {
 pub(super) trait Work: Sync {
     /// True if the work changes what the table contains.
     const IS_VISIBLE: bool = false;
+
+    /// True if the tasks' keys usually do not exist. They are then fetched only after a conflict.
+    const EXPECTS_NEW_KEYS: bool = false;
 
     /// Returns the usual number of reads and writes per task.
     fn operations(&self) -> usize;
@@ -94,6 +97,7 @@ impl Tables<'_> {
             shard,
             tasks,
             done: 0,
+            assumes_absent: W::EXPECTS_NEW_KEYS,
             rejections: vec![],
         };
         let mut writers: Vec<_> = by_shard.into_iter().map(writer).collect();
@@ -124,6 +128,7 @@ struct ShardWriter<'a> {
     shard: ShardId,
     tasks: Vec<Task>,
     done: usize,
+    assumes_absent: bool,
     rejections: Rejections,
 }
 
@@ -141,6 +146,10 @@ impl ShardWriter<'_> {
             let tasks = &self.tasks[self.done..][..size];
             let rejections = match self.step(work, tasks).await.map_err(|it| (it.kind(), it)) {
                 Ok(rejections) => rejections,
+                Err((Conflict, _)) if self.assumes_absent => {
+                    self.assumes_absent = false;
+                    continue;
+                }
                 Err((Conflict | InvalidArgument | FunctionFault | FunctionError, _))
                     if size > 1 =>
                 {
@@ -172,11 +181,12 @@ impl ShardWriter<'_> {
         let ShardWriter { tables, table: name, shard, .. } = *self;
         let descriptor_key = key_of(name, shard)?.as_bytes().to_vec();
         let mut keys = vec![descriptor_key.clone()];
-        for task in tasks {
+        for task in tasks.iter().filter(|_| !self.assumes_absent) {
             keys.push(task.key.clone());
             keys.extend(work.sibling(task));
         }
         let mut batch = Batch::default();
+        batch.assumes_absent = self.assumes_absent;
         batch.fetch(tables, keys).await?;
         let stored = batch.stored(&descriptor_key).ok_or_else(|| not_found(name))?;
         let table = Descriptor::decode(name, stored)?;

@@ -32,13 +32,19 @@ impl Client {
         self.rerouting(|client| async move { client.routed_watermark(range).await }).await
     }
 
-    async fn routed_watermark(&self, range: &KeyRange) -> Result<Watermark, Error> {
-        let shards = self.shards_of(range);
+    /// Returns a time that is not before any commit that these shards have acknowledged.
+    pub(crate) async fn latest_time(&self, shards: &[ShardId]) -> Result<Timestamp, Error> {
         let time = async |shard| self.send(shard, request::Time { shard }).await;
         let times = try_join_all(shards.iter().copied().map(time)).await?;
         let time = times.into_iter().max().unwrap_or_default();
         // A shard with a slow clock would otherwise reject this time as being in the future.
         self.link().observe_time(time);
+        Ok(time)
+    }
+
+    async fn routed_watermark(&self, range: &KeyRange) -> Result<Watermark, Error> {
+        let shards = self.shards_of(range);
+        let time = self.latest_time(&shards).await?;
         let pass = async |shard| {
             let passed = request::Watermark { shard, range: range.clone(), time };
             let revision = self.send(shard, passed).await?;

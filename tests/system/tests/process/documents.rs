@@ -19,6 +19,14 @@ same() { [ "$1" = "$2" ] || { echo "expected $2, got $1"; exit 1; }; }
 const CLUSTER: &str =
     "aspen dev --nodes 3 &\nuntil aspen status > /dev/null 2>&1; do sleep 1; done\n";
 
+/// Starts PostgreSQL until the script ends, and sets the variables with which `psql` finds it.
+const POSTGRESQL: &str = r#"mkfifo variables running
+pg_virtualenv -t sh -c 'env | sed -n "s/^PG/export PG/p" > variables; cat running' &
+. ./variables
+exec 9> running
+trap 'exec 9>&-; kill %1 || true; wait' EXIT
+"#;
+
 /// Defines one test per page, given a script that sets up the page's prerequisites.
 macro_rules! pages {
     ($($name:ident: $page:literal, $setup:expr;)*) => {$(
@@ -49,6 +57,8 @@ pages! {
     export_import: "docs/operations/export-import.md", CLUSTER;
     quotas: "docs/operations/quotas.md", CLUSTER;
     managing_tables: "docs/operations/tables.md", &users();
+    sql: "docs/guides/sql.md", &users();
+    from_postgresql: "docs/guides/from-postgresql.md", &[CLUSTER, POSTGRESQL].concat();
     tables: "docs/guides/table-migrations.md", &seats();
     canaries: "docs/guides/canaries.md", &counter();
     debugging_functions: "docs/guides/debugging-functions.md", &counter();

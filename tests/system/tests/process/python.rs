@@ -5,8 +5,10 @@ use std::process::Command;
 
 use aspen_tests::guests;
 use aspen_tests::typed::table_fixture;
+use serde_json::json;
 
 use crate::server::{ASPEN, path, reported, require};
+use crate::sql::create;
 use crate::txn::Node;
 
 pub const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/bindings/python");
@@ -52,6 +54,39 @@ fn process_python_package_passes_its_tests() {
     let env = [("PYTHON", Path::new(TOOLS).join("python")), ("PYTHONPATH", packages.path().into())];
     run_shop("python", &node.dir, &env);
     python(&["-B", "tests/reshard.py", ASPEN], packages.path(), &Node::start(1).dir);
+}
+
+#[test]
+fn process_python_reads_tables_into_data_frames() {
+    let node = Node::start(3);
+    let optional = [
+        ("price", r#"{"decimal":[12,2]}"#),
+        ("at", r#""timestamp""#),
+        ("uuid", r#""uuid""#),
+        ("raw", r#""bytes""#),
+        ("state", r#"{"enum":["Open"]}"#),
+        ("list", r#"{"list":{"option":{"list":"u8"}}}"#),
+        ("map", r#"{"map":"f32"}"#),
+        ("point", r#"{"record":{"x":"s8","y":"string"}}"#),
+        ("shape", r#"{"variant":{"none":null,"circle":"u8"}}"#),
+    ];
+    let optional = optional.map(|(name, ty)| format!(r#"{name} {{"option":{ty}}}"#)).join(";");
+    create(&node, "kinds", &format!("id u64; small s32; {optional}"), &["id"], json!([]));
+    create(&node, "many", "tag u32; id u32; text string", &["tag", "id"], json!([]));
+    let packages = tempfile::tempdir().unwrap();
+    assemble(packages.path());
+    let mut command = with_tools();
+    command.args(["-B", "tests/frames.py", ASPEN]).current_dir(PACKAGE);
+    command.env("PYTHONPATH", packages.path()).env("ASPEN_CONNECT", &node.dir);
+    let (code, output, errors) = reported(command.output().unwrap());
+    assert_eq!(code, 0, "{output}{errors}");
+}
+
+/// Returns a Python that has the packages of `make setup`.
+pub fn with_tools() -> Command {
+    let python = Path::new(TOOLS).join("python");
+    require(python.exists(), "Polars, DuckDB, pyarrow and pandas");
+    Command::new(python)
 }
 
 /// Assembles all language packages in a directory, using the libraries built for this test.

@@ -34,10 +34,10 @@ fn process_top_shows_the_cluster_on_a_terminal_and_exits() {
 }
 
 /// An 80x24 terminal, identified by its tmux socket.
-struct Terminal(String);
+pub struct Terminal(pub String);
 
 impl Terminal {
-    fn tmux(&self, args: &[&str]) -> String {
+    pub fn tmux(&self, args: &[&str]) -> String {
         let mut tmux = Command::new("tmux");
         tmux.args(["-S", &self.0, "-f", "/dev/null"]).args(args).env_remove("TMUX");
         String::from_utf8(tmux.output().unwrap().stdout).unwrap()

@@ -1,4 +1,4 @@
-//! `aspen table import`: writes rows from a file, in bounded memory.
+//! `aspen table import`: writes rows from a file, in bounded memory, or only checks them.
 //!
 //! Guarantees that each row is either written with its index entries or reported with its line
 //! number. Out of scope: atomicity across rows.
@@ -7,28 +7,32 @@ use std::collections::BTreeSet;
 use std::io::BufRead;
 use std::path::PathBuf;
 
-use aspen_client::tables::{Descriptor, ImportMode, VERSION_FIELD};
+use aspen_client::tables::{Descriptor, ImportMode};
 use aspen_client::{Client, ReadAt};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
 use tokio_real::sync::mpsc;
 
-use super::format::{Entry, Reader};
+use super::dry_run::DryRun;
+use super::mapping::{Mapping, MappingOptions};
 use super::read::descriptor;
+use super::reader::{CsvOptions, Entry, Reader};
 use crate::commands::import::open;
 use crate::commands::serving::interruptible;
 use crate::failure::Failure;
 use crate::print::{emit, print_json, progress_bar};
 
 const IMPORT_HELP: &str = "\
-Each JSON line is an object with the fields of one row. A CSV file names the fields in its header
-row; an empty cell is null, and \"\" is an empty string. Omitted fields get their defaults, or
-keep their values in an existing row. A row whose $version differs from the table's is rejected.
-All valid rows are written. If any line is rejected, the exit code is 2.
+Each JSON line is an object with the fields of one row. CSV may be written by PostgreSQL's COPY,
+sqlite3 or pandas. Its header row names the fields, in any case; an empty cell is null, and \"\" is
+an empty string. Omitted fields get their defaults, or keep their values in an existing row. A row
+whose $version differs from the table's is rejected. All valid rows are written. If any line is
+rejected, the exit code is 2.
 
 Examples:
-  aspen table import booking bookings.csv
+  aspen table import booking bookings.csv --dry-run
+  aspen table import booking bookings.csv --map flight_no=flight --skip notes --generate id
   echo '{\"flight\": \"UA1545\", \"id\": 7}' | aspen table import booking - --upsert";
 
 /// `aspen table import`
@@ -45,6 +49,13 @@ pub struct Import {
     /// Update rows that have the same primary key. Use this to resume an interrupted import.
     #[arg(long)]
     pub upsert: bool,
+    /// Report the lines that would be rejected, including duplicates, but write nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub mapping: MappingOptions,
+    #[command(flatten)]
+    pub dialect: CsvOptions,
     /// Print one JSON object per rejected line, followed by the totals.
     #[arg(long)]
     pub json: bool,
@@ -64,10 +75,9 @@ struct Progress {
     bar: ProgressBar,
     written: usize,
     rejected: usize,
-    /// The fields that some written rows lacked.
-    omitted: BTreeSet<String>,
-    /// The version of the rows that did not state one; 0 if there were none.
-    assumed_version: u32,
+    /// A bit for each field that some written rows lacked, as in `ImportRow::named`.
+    omitted: u64,
+    dry_run: Option<DryRun>,
     is_partial: bool,
 }
 
@@ -76,22 +86,26 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
     let Import { table, file, csv, json, .. } = options;
     let input = open(file)?;
     let table = descriptor(client, table, ReadAt::Latest).await?;
-    let is_csv = *csv || file.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"));
+    let is_csv = *csv
+        || options.dialect.is_given()
+        || file.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"));
+    let dialect = is_csv.then(|| options.dialect.clone());
+    let mapping = Mapping::new(&table, options.mapping.clone()).map_err(Failure::usage)?;
     let (sender, mut batches) = mpsc::channel(1);
     // A read from standard input may block indefinitely, and must not delay Ctrl-C.
     let for_reader = table.clone();
     let reader = std::thread::spawn(move || {
-        let read = Reader::new(input, for_reader, is_csv).and_then(|it| send_all(it, &sender));
+        let read =
+            Reader::new(input, for_reader, mapping, dialect).and_then(|it| send_all(it, &sender));
         // If the receiver is gone, the import has already failed.
-        let _ = read.map_err(|reason| sender.blocking_send(Err(reason)));
+        read.map_err(|reason| sender.blocking_send(Err(reason))).unwrap_or_default()
     });
-    let bar = progress_bar("{spinner} {human_pos} rows, {per_sec}");
     let mut progress = Progress {
-        bar,
+        bar: progress_bar("{spinner} {human_pos} rows, {per_sec}"),
         written: 0,
         rejected: 0,
-        assumed_version: 0,
-        omitted: BTreeSet::new(),
+        omitted: 0,
+        dry_run: options.dry_run.then(DryRun::default),
         is_partial: false,
     };
     let import = async {
@@ -101,39 +115,42 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
         }
         reader.join().map_err(|_| Failure::at(file, "the reader failed"))
     };
-    interruptible(import, "interrupted").await??;
+    let notes = interruptible(import, "interrupted").await??;
     progress.is_partial = false;
-    let Progress { written, rejected, assumed_version, .. } = progress;
-    let omitted = Vec::from_iter(std::mem::take(&mut progress.omitted)).join(", ");
+    let Progress { written, rejected, omitted, .. } = progress;
     drop(progress);
-    if assumed_version > 1 {
-        eprintln!(
-            "aspen: note: rows without {VERSION_FIELD} are taken as version {assumed_version}"
-        );
-    }
+    notes.iter().for_each(|note| eprintln!("aspen: note: {note}"));
+    let omitted = table.fields.iter().enumerate().filter(|(at, _)| omitted >> at & 1 == 1);
+    let omitted = Vec::from_iter(omitted.map(|(_, field)| &*field.name)).join(", ");
     if !omitted.is_empty() {
         let kept = if options.upsert { ", and existing rows kept their values" } else { "" };
         eprintln!("aspen: note: some rows omit {omitted}; new rows have null or the default{kept}");
     }
-    let text = format!("{written} rows written, {rejected} rejected");
-    emit(*json, &text, &json!({ "written": written, "rejected": rejected }))?;
-    if rejected > 0 {
-        return Err(Failure::usage(
+    let (name, remedy) = if options.dry_run {
+        ("valid", "nothing was written; correct the rejected lines")
+    } else {
+        (
+            "written",
             "correct the rejected lines and import them again; --upsert updates existing rows",
-        ));
-    }
-    Ok(())
+        )
+    };
+    let text = format!("{written} rows {name}, {rejected} rejected");
+    emit(*json, &text, &json!({ name: written, "rejected": rejected }))?;
+    if rejected > 0 { Err(Failure::usage(remedy)) } else { Ok(()) }
 }
 
-/// Sends all rows that precede the end of the input or an error.
-fn send_all(mut reader: Reader<impl BufRead>, sender: &mpsc::Sender<Batch>) -> Result<(), String> {
+/// Sends all rows that precede the end of the input or an error. Returns the reader's notes.
+fn send_all(
+    mut reader: Reader<impl BufRead>,
+    sender: &mpsc::Sender<Batch>,
+) -> Result<BTreeSet<String>, String> {
     let send = |batch| sender.blocking_send(Ok(batch)).map_err(|error| error.to_string());
     let mut batch = vec![];
     let mut bytes = 0;
     loop {
         let entry = match reader.read() {
             Ok(Some(entry)) => entry,
-            end => return send(batch).and(end.map(drop)),
+            end => return send(batch).and(end.map(|_| reader.notes())),
         };
         bytes += entry.bytes;
         batch.push(entry);
@@ -157,26 +174,22 @@ async fn write(
     let mut rejections = vec![];
     for Entry { line, row, .. } in batch {
         match row {
-            Ok(mut row) => {
-                let has = |name: &str| row.iter().any(|it| it.0 == name);
-                let absent = table.fields.iter().filter(|it| !it.names().any(|name| has(name)));
-                omitted.push(Vec::from_iter(absent.map(|field| &field.name)));
-                // A migration during the import must not reinterpret the remaining rows.
-                if !has(VERSION_FIELD) {
-                    progress.assumed_version = table.version;
-                    row.push((VERSION_FIELD.into(), table.version.into()));
-                }
+            Ok(row) => {
+                omitted.push(!row.named());
                 lines.push(line);
                 rows.push(row);
             }
             Err(reason) => rejections.push((line, reason)),
         }
     }
-    progress.is_partial |= !rows.is_empty();
+    progress.is_partial |= !rows.is_empty() && !options.dry_run;
     let mode = if options.upsert { ImportMode::Upsert } else { ImportMode::Insert };
-    let refused = client.tables().import(&options.table, rows, mode).await?;
-    refused.iter().for_each(|(at, _)| omitted[*at].clear());
-    progress.omitted.extend(omitted.into_iter().flatten().cloned());
+    let refused = match &mut progress.dry_run {
+        Some(dry_run) => dry_run.check(client, table, rows, mode).await?,
+        None => client.tables().import_rows(table, rows, mode).await?,
+    };
+    refused.iter().for_each(|(at, _)| omitted[*at] = 0);
+    omitted.iter().for_each(|fields| progress.omitted |= fields);
     progress.written += lines.len() - refused.len();
     rejections.extend(refused.into_iter().map(|(at, error)| (lines[at], error.to_string())));
     rejections.sort();

@@ -1,25 +1,19 @@
-//! `aspen table scan` and `aspen table export`.
-//!
-//! Guarantees that an export is one snapshot in which all rows carry the same version, and that a
-//! failed export ends with a line that an import rejects. A scan reads each page separately.
+//! `aspen table scan`, which reads each page separately.
 
 use std::ops::Bound;
 
-use aspen_client::tables::{Descriptor, IndexKind, Query, Row, TableState, Total, VERSION_FIELD};
-use aspen_client::{Client, KeyRange, ReadAt, ScanOptions, ShardId};
+use aspen_client::tables::{Descriptor, IndexKind, Query, Row, TableState, Total};
+use aspen_client::{Client, ReadAt, ShardId};
 use aspen_core::placement::descriptor_key;
-use aspen_tables::layout::{self, ROWS, SEQUENCES};
+use aspen_tables::layout;
 use aspen_tables::schema::{check_name, field};
-use aspen_tables::value::Value;
 use clap::Args;
 
-use super::format::{csv_header, csv_row, with_version};
-use crate::commands::export::{INCOMPLETE_EXPORT, omitted_timers, warn_omitted};
+use super::format::versioned;
 use crate::commands::names::suggestion;
-use crate::commands::serving::interruptible;
 use crate::commands::values::at;
 use crate::failure::Failure;
-use crate::print::{print_bytes, print_line, progress_bar, try_print};
+use crate::print::{print_line, try_print};
 
 const SCAN_HELP: &str = "\
 Examples:
@@ -60,23 +54,6 @@ pub struct Scan {
     pub at: Option<ReadAt>,
     /// Print JSON lines (the default).
     #[arg(long)]
-    pub json: bool,
-}
-
-/// `aspen table export`
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  aspen table export booking --csv > bookings.csv")]
-pub struct Export {
-    /// The name of the table.
-    pub table: String,
-    /// Export as of this time: 10m (ago) or 2030-01-31T08:00:00Z [default: now]
-    #[arg(long, value_name = "TIME", value_parser = at)]
-    pub at: Option<ReadAt>,
-    /// Print CSV (RFC 4180) with a header row. An empty cell is null, and "" is an empty string.
-    #[arg(long)]
-    pub csv: bool,
-    /// Print JSON lines (the default).
-    #[arg(long, conflicts_with = "csv")]
     pub json: bool,
 }
 
@@ -164,83 +141,4 @@ fn query(table: &Descriptor, options: &Scan) -> Result<Query, Failure> {
     query.selection.upper = bound(to).transpose()?.map_or(Bound::Unbounded, Bound::Excluded);
     (query.index, query.reverse) = (options.index.clone(), options.reverse);
     Ok(query)
-}
-
-/// Prints a snapshot of all rows.
-pub async fn export(client: &Client, options: &Export) -> Result<(), Failure> {
-    let incomplete = IncompleteNotice;
-    interruptible(print_snapshot(client, options), "interrupted; run the export again").await??;
-    std::mem::forget(incomplete);
-    Ok(())
-}
-
-/// Ends the output of an export that is stopped by an error, a timeout or Ctrl-C.
-struct IncompleteNotice;
-
-impl Drop for IncompleteNotice {
-    fn drop(&mut self) {
-        // The command is already failing.
-        let _ = print_line(INCOMPLETE_EXPORT);
-    }
-}
-
-async fn print_snapshot(client: &Client, options: &Export) -> Result<(), Failure> {
-    let Export { table: name, at, csv, .. } = options;
-    // The snapshot is taken between two reads of the descriptor. They reveal any migration that it
-    // overlaps, and the second has every field that its rows have.
-    let before = descriptor(client, name, at.unwrap_or_default()).await?;
-    let snapshot = ScanOptions::default().at(at.unwrap_or(ReadAt::Snapshot));
-    let mut scan = client.scan(KeyRange::prefix(layout::prefix(name, ROWS)), snapshot).await?;
-    let table = descriptor(client, name, at.unwrap_or_default()).await?;
-    if before.has_stale_rows() || before.since != table.since {
-        scan.close().await;
-        return Err(Failure::other(format!(
-            "cannot export {name} while a migration moves its rows; wait for it with `aspen table \
-             jobs`, or choose another time with --at"
-        )));
-    }
-    let fields = with_version(&table);
-    if *csv {
-        print_bytes(csv_header(&fields).as_bytes())?;
-    }
-    let bar = progress_bar("{spinner} {human_pos} rows, {per_sec}");
-    while let Some(items) = scan.next_page().await? {
-        let mut lines = String::new();
-        for item in &items {
-            let row = Row::decode(&table, item.record.value.as_bytes()).map_err(|error| {
-                Failure::other(format!("{}: {error}; run `aspen table check {name}`", item.key))
-            })?;
-            let row = versioned(row);
-            lines += &if *csv { csv_row(&fields, &row) } else { format!("{row}\n") };
-        }
-        if !bar.suspend(|| try_print(lines.as_bytes()))? {
-            break;
-        }
-        bar.inc(items.len() as u64);
-    }
-    scan.close().await;
-    bar.finish_and_clear();
-    report_omissions(client, name).await
-}
-
-/// Warns about the state that belongs with a table's rows, but is not part of them.
-async fn report_omissions(client: &Client, table: &str) -> Result<(), Failure> {
-    let mut omitted = vec![];
-    let sequences = KeyRange::prefix(layout::prefix(table, SEQUENCES));
-    match client.scan_all(sequences, ScanOptions::default().limit(1)).await {
-        Ok(found) if found.is_empty() => {}
-        _ => omitted.push("the sequences, so a new table may reuse the ids of deleted rows".into()),
-    }
-    let users = client.tables().declarations().await?.into_iter().filter(|it| it.1.name == table);
-    omitted.extend(omitted_timers(client, &users.map(|(alias, _)| alias).collect()).await?);
-    warn_omitted(&omitted);
-    Ok(())
-}
-
-/// Adds the version to the fields of a row.
-fn versioned(mut row: Row) -> Value {
-    if let Value::Map(entries) = &mut row.fields {
-        entries.push((VERSION_FIELD.into(), row.version.into()));
-    }
-    row.fields
 }

@@ -42,6 +42,7 @@ from ._client import (
 )
 from ._component import Component, DynamicComponent
 from ._feed import Subscription
+from ._selection import Selection
 from ._tables import RowWatch, Table
 from ._timers import Timers
 from .types import (
@@ -105,6 +106,7 @@ __all__ = [
     "RowChange",
     "RowWatch",
     "ScanPage",
+    "Selection",
     "Some",
     "Stale",
     "Subscription",

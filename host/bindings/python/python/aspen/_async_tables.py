@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, AsyncGenerator, Generic, TypeVar, cast
 
 from . import _arguments, _aspen
 from ._arguments import ReadAt, WatchFrom
 from ._async_feed import _AsyncWatch
+from ._selection import Selection
 from .types import RowChange, Total
 
 R = TypeVar("R")
@@ -42,6 +44,20 @@ class AsyncTable(Generic[R]):
         while (page := await scan.next_page(self._loop)) is not None:
             for row in page:
                 yield row
+
+    async def select(
+        self,
+        *conditions: object,
+        index: str | None = None,
+        columns: Sequence[str] = (),
+        at: ReadAt = None,
+    ) -> Selection:
+        """Selects rows at one snapshot, for Polars, DuckDB, pyarrow or pandas.
+
+        ``columns`` names the fields to include; by default, all are included.
+        """
+        selection, read_at = _arguments.selection(index, conditions), _arguments.read_at(at)
+        return Selection(await self._inner.select(selection, columns, read_at, self._loop))
 
     async def total(self, *conditions: object, index: str, at: ReadAt = None) -> Total:
         """Returns the count or sum ``index`` over the selected groups."""

@@ -1,0 +1,305 @@
+//! Finds the places where a statement may have computed an inexact result.
+//!
+//! SQLite computes with decimals in floating point, and silently continues in floating point when
+//! integer arithmetic overflows. It reports neither, so this estimates the operands of each
+//! arithmetic expression from the statement's tokens and from the values that were read. An unknown
+//! name may stand for any other expression. Out of scope: values that only a recursion produces.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::context::EXACT_ALTERNATIVE;
+use super::convert::FLOAT_INTEGER_MAX;
+use super::tokens::Token;
+
+/// The keywords that may be next to a sign or an asterisk.
+const KEYWORDS: &str = "select distinct all from where and or not between when then else by on \
+    having in is limit offset like as values";
+
+/// Functions whose results are small integers, or text.
+const COUNTING: &str = "count length instr rank dense_rank row_number ntile typeof sign";
+
+/// Functions that compute in floating point.
+const ROUNDING: &str = "avg total round";
+
+const DATE_FUNCTIONS: &str = "date datetime time julianday unixepoch strftime timediff";
+
+/// The keywords that begin a part of a subquery or a CASE that is not its result, and those that
+/// end one.
+const CONDITIONS: &str = "from where having group order limit when";
+const RESULTS: &str = "select then else";
+
+/// The largest Unix time that a date function is assumed to return: the year 2096.
+const SECONDS_MAX: f64 = 4e9;
+
+/// Maximum nesting of parentheses that is analyzed, which bounds the recursion.
+const DEPTH_MAX: usize = 100;
+
+/// What is known about the values of an expression.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Estimate {
+    /// The largest magnitude of an integer.
+    pub largest: f64,
+    pub is_decimal: bool,
+    pub is_float: bool,
+    pub is_timestamp: bool,
+    /// True for a literal such as 0.1, which is inexact.
+    pub is_fraction: bool,
+}
+
+/// Returns the warnings for a statement that has read `rows` rows. `columns` has the columns that
+/// it names, in lower case.
+pub fn warnings(
+    tokens: &[Token<'_>],
+    columns: &BTreeMap<String, Estimate>,
+    rows: u64,
+) -> BTreeSet<String> {
+    let any = columns.values().copied().fold(Estimate::default(), Estimate::or);
+    let aliases = tokens.windows(2).filter(|it| it[0].is("as")).filter_map(|it| it[1].name());
+    let mut analysis = Analysis {
+        columns,
+        aliases: aliases.map(str::to_ascii_lowercase).collect(),
+        rows: rows.max(1) as f64,
+        has_decimals: any.is_decimal,
+        unknown: Estimate { is_decimal: any.is_decimal, ..Estimate::default() },
+        peak: any.largest,
+        warnings: BTreeSet::new(),
+    };
+    analysis.group(&mut &*tokens, 0);
+    analysis.unknown.largest = analysis.peak;
+    analysis.group(&mut &*tokens, 0);
+    if any.is_timestamp && compares_with_iso_time(tokens) {
+        analysis.warnings.insert(
+            "computed times are text such as '2030-01-31 08:00:00'; pass a time in another format \
+             to datetime() before comparing"
+                .into(),
+        );
+    }
+    analysis.warnings
+}
+
+impl Estimate {
+    /// Returns the estimate for a value of either expression.
+    #[must_use]
+    pub fn or(self, other: Estimate) -> Estimate {
+        Estimate {
+            largest: self.largest.max(other.largest),
+            is_decimal: self.is_decimal || other.is_decimal,
+            is_float: self.is_float || other.is_float,
+            is_timestamp: self.is_timestamp || other.is_timestamp,
+            is_fraction: self.is_fraction || other.is_fraction,
+        }
+    }
+}
+
+struct Analysis<'a> {
+    columns: &'a BTreeMap<String, Estimate>,
+    aliases: BTreeSet<String>,
+    rows: f64,
+    has_decimals: bool,
+    unknown: Estimate,
+    /// The largest magnitude of any expression so far.
+    peak: f64,
+    warnings: BTreeSet<String>,
+}
+
+impl Analysis<'_> {
+    /// Takes the tokens up to a closing parenthesis or END.
+    fn group(&mut self, tokens: &mut &[Token<'_>], depth: usize) -> Estimate {
+        let mut all = Estimate::default();
+        let mut is_result = true;
+        while let Some(token) = tokens.first() {
+            is_result = (is_result || token.is(RESULTS)) && !token.is(CONDITIONS);
+            if depth > 0 && (*token == Token::Symbol(")") || token.is("end")) {
+                tokens.split_off_first();
+                break;
+            }
+            if token.is("as from join") && tokens.get(1).is_some_and(|it| it.name().is_some()) {
+                *tokens = &tokens[2..];
+            } else if let Some(estimate) = self.sum(tokens, depth) {
+                self.peak = self.peak.max(estimate.largest);
+                all = if is_result { all.or(estimate) } else { all };
+            } else {
+                tokens.split_off_first();
+            }
+        }
+        all
+    }
+
+    /// Takes operands that arithmetic operators connect.
+    fn sum(&mut self, tokens: &mut &[Token<'_>], depth: usize) -> Option<Estimate> {
+        let mut all = self.operand(tokens, depth)?;
+        let mut operands = all;
+        let mut earlier_terms = 0.0;
+        let mut term = all.largest;
+        while let [Token::Symbol(operator @ ("+" | "-" | "*" | "/" | "%")), rest @ ..] = *tokens {
+            *tokens = rest;
+            while let [Token::Symbol("+" | "-"), rest @ ..] = *tokens {
+                *tokens = rest;
+            }
+            let Some(next) = self.operand(tokens, depth) else { break };
+            match *operator {
+                "*" => term *= next.largest,
+                "+" | "-" => earlier_terms += std::mem::replace(&mut term, next.largest),
+                _ => {}
+            }
+            operands = operands.or(next);
+            all = Estimate { largest: earlier_terms + term, ..all.or(next) };
+            let is_decimal_constant = self.has_decimals && all.is_fraction;
+            let is_rounded = if all.is_float {
+                operands.largest > FLOAT_INTEGER_MAX
+            } else {
+                all.largest >= i64::MAX as f64
+            };
+            self.check(all.is_decimal || is_decimal_constant, is_rounded);
+            if all.is_timestamp {
+                let warning = "arithmetic on timestamps uses only their years; use unixepoch()";
+                self.warnings.insert(warning.into());
+            }
+        }
+        Some(all)
+    }
+
+    fn operand(&mut self, tokens: &mut &[Token<'_>], depth: usize) -> Option<Estimate> {
+        while let [Token::Word(_) | Token::Quoted(_), Token::Symbol("."), rest @ ..] = *tokens {
+            *tokens = rest;
+        }
+        let (&token, rest) = tokens.split_first().filter(|_| depth < DEPTH_MAX)?;
+        let estimate = match (token, rest) {
+            _ if token.is(KEYWORDS) || token.is("end") => return None,
+            _ if token == Token::Symbol("(") || token.is("case") => {
+                *tokens = rest;
+                return Some(self.group(tokens, depth + 1));
+            }
+            (Token::Word(_), [Token::Symbol("("), rest @ ..]) => {
+                *tokens = rest;
+                return Some(self.call(token, tokens, depth + 1));
+            }
+            (Token::Number(text), _) => match text.replace('_', "").parse::<u128>() {
+                Ok(number) => Estimate { largest: number as f64, ..Estimate::default() },
+                Err(_) => {
+                    let is_fraction = text.parse().is_ok_and(|it: f64| it.fract() != 0.0);
+                    Estimate { is_float: true, is_fraction, ..Estimate::default() }
+                }
+            },
+            (Token::Text(_), _) => Estimate::default(),
+            _ => {
+                let name = token.name()?.to_ascii_lowercase();
+                match self.columns.get(&name) {
+                    Some(column) if self.aliases.contains(&name) => column.or(self.unknown),
+                    column => column.copied().unwrap_or(self.unknown),
+                }
+            }
+        };
+        *tokens = rest;
+        Some(estimate)
+    }
+
+    /// Takes the arguments of a function, and its window.
+    fn call(&mut self, function: Token<'_>, tokens: &mut &[Token<'_>], depth: usize) -> Estimate {
+        let arguments = self.group(tokens, depth);
+        while let [clause, next, rest @ ..] = *tokens
+            && clause.is("filter over")
+        {
+            *tokens = rest;
+            if *next == Token::Symbol("(") {
+                self.group(tokens, depth);
+            }
+        }
+        if function.is(COUNTING) {
+            Estimate { largest: self.rows, ..Estimate::default() }
+        } else if function.is(DATE_FUNCTIONS) {
+            Estimate { largest: SECONDS_MAX, ..Estimate::default() }
+        } else if function.is(ROUNDING) {
+            let largest = arguments.largest * if function.is("total") { self.rows } else { 1.0 };
+            self.check(arguments.is_decimal, largest > FLOAT_INTEGER_MAX);
+            Estimate { is_float: true, ..arguments }
+        } else if function.is("sum") {
+            Estimate { largest: arguments.largest * self.rows, ..arguments }
+        } else {
+            arguments
+        }
+    }
+
+    fn check(&mut self, has_decimal: bool, has_large_integer: bool) {
+        let problem = if has_decimal {
+            "arithmetic on decimals other than sum() uses floating point, and may be inexact"
+        } else if has_large_integer {
+            "arithmetic on these large integers may have used floating point"
+        } else {
+            return;
+        };
+        self.warnings.insert(format!("{problem}; {EXACT_ALTERNATIVE}"));
+    }
+}
+
+/// Returns true if a time with a `T` or an offset is compared with a function's result, which lacks
+/// the collation of a column.
+fn compares_with_iso_time(tokens: &[Token<'_>]) -> bool {
+    let is_foreign = |text: &str| {
+        let is_date = text.get(..10).is_some_and(|it| {
+            it.split('-').map(str::len).eq([4, 2, 2]) && !it.contains(char::is_alphabetic)
+        });
+        is_date && text[10..].contains(['T', 'Z', '+', '-'])
+    };
+    tokens.iter().enumerate().any(|(at, token)| {
+        let mut before = tokens[..at].iter().rev();
+        let operand = before.find(|it| !matches!(it, Token::Symbol("<" | ">" | "=" | "!")));
+        matches!(token, Token::Text(text) if is_foreign(text))
+            && operand == Some(&Token::Symbol(")"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tokens::tokens;
+    use super::*;
+
+    fn first_words(sql: &str) -> String {
+        let column = Estimate::default();
+        let columns = [
+            ("price", Estimate { is_decimal: true, ..column }),
+            ("units", Estimate { largest: 1e3, ..column }),
+            ("ms", Estimate { largest: 2e12, ..column }),
+            ("at", Estimate { is_timestamp: true, ..column }),
+        ];
+        let named =
+            columns.into_iter().filter(|(name, _)| tokens(sql).iter().any(|it| it.is(name)));
+        let columns = named.map(|(name, estimate)| (name.into(), estimate)).collect();
+        let found = warnings(&tokens(sql), &columns, 1_000).into_iter();
+        found.flat_map(|it| Some(it.split(' ').nth(2)?.to_string())).collect()
+    }
+
+    #[test]
+    fn exact_statements_have_no_warning() {
+        for sql in [
+            "select *, t.*, -price, count(*) from t where price between -1.5 and 2 order by 1",
+            "select sum(price), sum(units * 2), 100.0 * count(*) / 3 from t where units % 2 = 0",
+            "select 100 * sum(case when price > 1 then 1 else 0 end) / count(*) from t",
+            "select (select count(*) from t where price > 1 and at > '2030-01-31T08:00:00Z') + 1",
+            "select sum(units * units), max(ms) - min(ms) from t where ms > 1700000000000",
+            "select at from t where at > datetime('2030-01-31T08:00:00Z') and at < '2031-01-01'",
+        ] {
+            assert_eq!(first_words(sql), "", "{sql}");
+        }
+    }
+
+    #[test]
+    fn inexact_statements_have_a_warning() {
+        for (sql, expected) in [
+            ("select sum(t.price * units) from t", "decimals"),
+            ("select 1 from t where price <= 0.06 + 0.01", "decimals"),
+            ("select avg(price) from t", "decimals"),
+            ("select units * 2 from (select price as units, units as u from t)", "decimals"),
+            ("select sum(price) over (order by units) - 1 from t", "decimals"),
+            ("select case when units > 1 then price end / 2 from t", "decimals"),
+            ("select ms * ms / ms from t", "these"),
+            ("select x * 10000 from (select ms * units x from t)", "these"),
+            ("select 9223372036854775807 + 1", "these"),
+            ("select max(at) > '2030-01-31T08:00:00Z' from t", "are"),
+            ("select max(at) - min(at) from t", "timestamps"),
+            ("select 1 from t where price = units * 0.1", "decimals"),
+        ] {
+            assert_eq!(first_words(sql), expected, "{sql}");
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! Runs one statement: finds its tables, opens a snapshot of them, and prints its result.
+//!
+//! Guarantees that only queries run, that the schemas and the rows come from the same snapshot, and
+//! that Ctrl-C cancels the statement wherever it is.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aspen_client::tables::Type;
+use aspen_client::{Client, ErrorKind, ReadAt, Snapshot};
+use indicatif::ProgressBar;
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, Statement};
+use tokio_real::sync::watch;
+use tokio_real::task::spawn_blocking;
+use tokio_real::time::sleep;
+
+use super::context::Context;
+use super::exactness::{self, Estimate};
+use super::output::{Format, Printer};
+use super::plan::Subqueries;
+use super::relation::{KEYS, Relation};
+use super::source::Source;
+use super::tokens::{Token, statements, tokens};
+use super::{convert, sum, vtab};
+use crate::commands::serving::interruptible;
+use crate::commands::table::descriptor;
+use crate::failure::Failure;
+use crate::print::{print_line, progress_bar};
+
+/// How long a statement runs before it shows progress, and the interval between updates.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The result of `Statement::is_explain` for `EXPLAIN QUERY PLAN`.
+const QUERY_PLAN: i32 = 2;
+
+const CANCELED: &str = "the statement was canceled";
+
+/// Runs the statements of a script until one fails.
+pub async fn run_all(
+    client: &Client,
+    script: &str,
+    at: ReadAt,
+    format: Format,
+) -> Result<(), Failure> {
+    for sql in statements(script) {
+        let open = async {
+            let relations = find_relations(client, sql, at).await?;
+            let ranges = Vec::from_iter(relations.iter().map(Relation::range));
+            Ok::<_, Failure>((relations, client.snapshot(&ranges, at).await?))
+        };
+        let (relations, snapshot) = interruptible(open, CANCELED).await??;
+        let done = run(&snapshot, relations, sql, format).await;
+        snapshot.close().await;
+        done?;
+    }
+    Ok(())
+}
+
+/// Compiles the statement against empty tables, which it creates as SQLite misses them. That needs
+/// no permission to list the tables.
+async fn find_relations(client: &Client, sql: &str, at: ReadAt) -> Result<Vec<Relation>, Failure> {
+    let read_only = || {
+        Failure::usage(
+            "`aspen sql` runs only queries; to write, call a function (`aspen new`) or use `aspen \
+             table import`",
+        )
+    };
+    let tokens = tokens(sql);
+    if tokens[0].is("insert update delete replace create drop alter truncate copy merge")
+        || tokens[0].is("begin commit end rollback savepoint release")
+        || tokens[0].is("attach detach pragma vacuum reindex analyze")
+    {
+        return Err(read_only());
+    }
+    let database = configured(Connection::open_in_memory()?)?;
+    let mut relations: Vec<Relation> = vec![];
+    loop {
+        let failure = match database.prepare(sql) {
+            Ok(statement) if statement.readonly() => return Ok(relations),
+            Ok(_) => return Err(read_only()),
+            Err(error) => Failure::from(error),
+        };
+        let Some(name) = failure.message.strip_prefix("no such table: ") else {
+            return Err(with_columns(failure, &relations));
+        };
+        let relation = find_relation(client, name, &tokens, at).await?;
+        database.execute_batch(&format!("CREATE TABLE \"{name}\" ({})", relation.definitions()))?;
+        relations.push(relation);
+    }
+}
+
+/// Finds the table with a name. As usual in SQL, its case does not matter.
+async fn find_relation(
+    client: &Client,
+    name: &str,
+    tokens: &[Token<'_>],
+    at: ReadAt,
+) -> Result<Relation, Failure> {
+    if name.eq_ignore_ascii_case(KEYS) {
+        return Ok(Relation::Keys);
+    }
+    let mut found = descriptor(client, name, at).await;
+    if found.as_ref().is_err_and(|it| it.kind == ErrorKind::NotFound) {
+        let tables = client.tables().list().await.unwrap_or_default();
+        if let Some(table) = tables.iter().find(|it| it.name.eq_ignore_ascii_case(name)) {
+            found = descriptor(client, &table.name, at).await;
+        }
+    }
+    let table = found?;
+    let mut spellings = Vec::from_iter(tokens.iter().filter_map(|token| token.name()));
+    spellings.retain(|it| it.eq_ignore_ascii_case(name) && *it != table.name);
+    spellings.sort_unstable();
+    spellings.dedup();
+    for other in spellings {
+        if descriptor(client, other, at).await.is_ok() {
+            let name = &table.name;
+            return Err(Failure::usage(format!("SQL cannot distinguish {name} from {other}")));
+        }
+    }
+    Ok(Relation::Table(table.into()))
+}
+
+/// Adds the known columns to the error for an unknown one.
+fn with_columns(mut failure: Failure, relations: &[Relation]) -> Failure {
+    if !failure.message.starts_with("no such column") {
+        return failure;
+    }
+    for relation in relations {
+        let columns = Vec::from_iter(relation.columns().into_iter().map(|it| it.0));
+        failure.message += &format!("; {} has {}", relation.name(), columns.join(", "));
+    }
+    failure
+}
+
+fn configured(database: Connection) -> rusqlite::Result<Connection> {
+    convert::register_collation(&database)?;
+    // A misspelled name in double quotes would otherwise be a string.
+    database.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false).map(|_| database)
+}
+
+async fn run(
+    snapshot: &Snapshot,
+    mut relations: Vec<Relation>,
+    sql: &str,
+    format: Format,
+) -> Result<(), Failure> {
+    let (running, is_running) = watch::channel(());
+    let context = Arc::new(Context::new(snapshot.clone(), is_running));
+    let bar = progress_bar("{spinner} {human_pos} rows read, {elapsed}");
+    let mut thread = spawn_blocking({
+        let (context, sql, bar) = (context.clone(), sql.to_string(), bar.clone());
+        move || {
+            for relation in &mut relations {
+                if let Relation::Table(table) = relation {
+                    *table = context.wait(context.snapshot.describe(&table.name))?;
+                }
+            }
+            execute(&context, relations, &sql, (format, bar))
+        }
+    });
+    let show_progress = async {
+        loop {
+            sleep(PROGRESS_INTERVAL).await;
+            bar.set_position(context.rows());
+        }
+    };
+    let joined = tokio_real::select! {
+        joined = &mut thread => joined,
+        never = snapshot.keep_alive() => match never {},
+        _ = interruptible::<()>(show_progress, CANCELED) => {
+            drop(running);
+            thread.await
+        }
+    };
+    bar.finish_and_clear();
+    joined.map_err(Failure::other)??;
+    tracing::debug!(rows = context.rows(), "the statement has read from the cluster");
+    context.take_warnings().iter().for_each(|warning| eprintln!("aspen: warning: {warning}"));
+    Ok(())
+}
+
+/// Runs SQLite. Blocks.
+fn execute(
+    context: &Arc<Context>,
+    relations: Vec<Relation>,
+    sql: &str,
+    (format, bar): (Format, ProgressBar),
+) -> Result<(), Failure> {
+    let database = configured(context.database()?)?;
+    let tokens = tokens(sql);
+    let subqueries = Subqueries::of(&tokens);
+    let source = |relation| Arc::new(Source::new(relation, context.clone()));
+    let sources = Vec::from_iter(relations.into_iter().map(source));
+    sources.iter().try_for_each(|source| vtab::register(&database, source.clone(), subqueries))?;
+    let named =
+        named_columns(&tokens, &sources).into_values().fold(Estimate::default(), Estimate::or);
+    if named.is_decimal {
+        sum::register(&database, context.clone(), named.is_float)?;
+    }
+    let mut statement = database.prepare(sql)?;
+    if statement.is_explain() == QUERY_PLAN && format == Format::Table {
+        return print_plan(&mut statement);
+    }
+    let columns =
+        statement.columns().map(|it| (it.name().into(), it.decl_type().unwrap_or("").into()));
+    let mut printer = Printer::new(format, columns.collect(), bar);
+    if let Err(failure) = print_rows(&mut statement, &mut printer) {
+        printer.abandon();
+        return Err(context.cause(failure));
+    }
+    let warnings = exactness::warnings(&tokens, &named_columns(&tokens, &sources), context.rows());
+    warnings.into_iter().for_each(|warning| context.warn(warning));
+    Ok(())
+}
+
+fn print_rows(statement: &mut Statement<'_>, printer: &mut Printer) -> Result<(), Failure> {
+    let count = statement.column_count();
+    let mut rows = statement.query([])?;
+    while let Some(row) = rows.next()? {
+        if !printer.row(&(0..count).map(|at| row.get_ref(at)).collect::<Result<Vec<_>, _>>()?)? {
+            return Ok(());
+        }
+    }
+    printer.finish()
+}
+
+/// Prints a query plan as a tree, without SQLite's numbers for the plans of virtual tables.
+fn print_plan(statement: &mut Statement<'_>) -> Result<(), Failure> {
+    let mut depths = BTreeMap::<i64, usize>::new();
+    let mut rows = statement.query([])?;
+    while let Some(row) = rows.next()? {
+        let depth = depths.get(&row.get(1)?).map_or(0, |parent| parent + 1);
+        depths.insert(row.get(0)?, depth);
+        let mut step: String = row.get(3)?;
+        if let Some((scan, rest)) = step.split_once("VIRTUAL TABLE INDEX ")
+            && let Some((_, plan)) = rest.split_once(':')
+        {
+            step = format!("{scan}{plan}");
+        }
+        print_line(&format!("{}{step}", "  ".repeat(depth)))?;
+    }
+    Ok(())
+}
+
+/// Returns what is known so far about the columns that a statement names.
+fn named_columns(tokens: &[Token<'_>], sources: &[Arc<Source>]) -> BTreeMap<String, Estimate> {
+    let mut named = BTreeMap::<String, Estimate>::new();
+    // A column list can give other names to the columns that `*` selects.
+    let is_star = |it: &[Token<'_>]| {
+        it[0] != Token::Symbol("(")
+            && it[1] == Token::Symbol("*")
+            && (it[2].is("from") || it[2] == Token::Symbol(","))
+    };
+    let renames = tokens.iter().any(|it| it.is("with")) && tokens.windows(3).any(is_star);
+    for source in sources {
+        let relation = &source.columns.relation;
+        for (at, (name, _)) in relation.columns().into_iter().enumerate() {
+            if renames
+                || tokens.iter().filter_map(|it| it.name()).any(|it| it.eq_ignore_ascii_case(name))
+            {
+                let ty = relation.fields().get(at).map(|field| field.ty.required());
+                let estimate = Estimate {
+                    largest: source.columns.largest(at),
+                    is_decimal: ty.is_some_and(convert::has_decimal),
+                    is_float: matches!(ty, Some(Type::F32 | Type::F64)),
+                    is_timestamp: ty == Some(&Type::Timestamp),
+                    is_fraction: false,
+                };
+                let known = named.entry(name.to_ascii_lowercase()).or_default();
+                *known = known.or(estimate);
+            }
+        }
+    }
+    named
+}

@@ -1,0 +1,64 @@
+//! Snapshots of tables during a migration, and while nodes fail.
+
+use aspen_client::tables::{Query, Row};
+use aspen_client::{ReadAt, ShardId, Snapshot};
+use aspen_core::placement::descriptor_key;
+use aspen_node::Timing;
+use aspen_tables::guest::Operation::Insert;
+use aspen_tests::cluster::Cluster;
+use aspen_tests::tables::{INDEXES, ITEM, execute, row, schema};
+
+use super::{start, upload};
+
+/// Returns the version of each selected row.
+async fn versions(snapshot: &Snapshot, query: Query) -> Vec<u32> {
+    let table = snapshot.describe(ITEM).await.unwrap();
+    let mut cursor = snapshot.rows(&table, &query).unwrap();
+    let mut versions = vec![];
+    while let Some(page) = cursor.next_page().await.unwrap() {
+        let rows = page.iter().map(|it| Row::decode(&table, it.record.value.as_bytes()));
+        versions.extend(rows.map(|row| row.unwrap().version));
+    }
+    versions
+}
+
+#[tokio::test]
+async fn snapshot_has_one_version_in_every_phase_of_a_migration() {
+    let (cluster, client) = start(&INDEXES, 400).await;
+    upload(&client, &schema(2, &INDEXES)).await.unwrap();
+    let mut history = client.versions(descriptor_key(ITEM, ShardId::new(0)).unwrap()).unwrap();
+    let mut stale = 0;
+    while let Some(sets) = history.next_page().await.unwrap() {
+        for set in sets {
+            let ranges = [Snapshot::table_range(ITEM)];
+            let snapshot = client.snapshot(&ranges, ReadAt::Time(set.time)).await.unwrap();
+            let table = snapshot.describe(ITEM).await.unwrap();
+            if table.revision > 1 && (table.target.is_some() || table.version == 2) {
+                stale += usize::from(table.has_stale_rows());
+                assert_eq!(versions(&snapshot, Query::rows([])).await, [table.version; 400]);
+                let red = Query::index("by_color", ["s7".into(), "red".into()]);
+                assert_eq!(versions(&snapshot, red).await, [table.version; 50]);
+            }
+            snapshot.close().await;
+        }
+    }
+    assert!(stale > 0);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn snapshot_survives_the_node_that_holds_it() {
+    let mut cluster = Cluster::with_shards(3, 1, Timing::default()).await;
+    let client = cluster.client().await;
+    upload(&client, &schema(1, &[])).await.unwrap();
+    let insert = |id| execute(&client, id, Insert, row(id, "red", None, 1));
+    insert(1).await.unwrap();
+    let snapshot = client.snapshot(&[Snapshot::table_range(ITEM)], ReadAt::Latest).await.unwrap();
+    insert(2).await.unwrap();
+    cluster.stop_node(cluster.leader().await).await;
+    // More scans than a shard has views.
+    for _ in 0..20 {
+        assert_eq!(versions(&snapshot, Query::rows([])).await, [1]);
+    }
+    cluster.stop().await;
+}
