@@ -27,8 +27,8 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .NOTPARALLEL:
 .PHONY: help demo test sim test-system setup test-all golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
-  bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling system-tools \
-  guest-toolchain
+  bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
+  bench-analytics system-tools guest-toolchain
 
 help:
 	@sed -n 's/^## \{0,1\}//p' Makefile
@@ -125,8 +125,10 @@ bench: guest-toolchain
 ##   bench-soak   run TPC-C for 30 minutes under a memory limit, and write docs/soak.md
 ##   bench-growth measure the default shard count and a reshard, and write docs/growth.md
 ##   bench-scaling  grow a cluster from 1 to 4 nodes, and write docs/scalability.md
-bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling: guest-toolchain
-	cargo build --release --locked --workspace --bin aspen --bin aspen-load
+##   bench-analytics  measure imports and data frames, and write docs/analytics.md
+bench-analytics: LIBRARIES = --lib
+bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling bench-analytics: guest-toolchain
+	cargo build --release --locked --workspace --bin aspen --bin aspen-load $(LIBRARIES)
 	python3 benches/suite $(@:bench-%=%) --aspen target/release/aspen \
 		--load target/release/aspen-load --build "commit $$(release/commit), release profile" $(ARGS)
 

@@ -12,6 +12,7 @@ import tempfile
 import time
 from pathlib import Path
 
+import analytics
 import growth
 import pages
 import peers
@@ -27,7 +28,7 @@ from system import ROOT, Failure, describe, log
 
 BENCHMARKS = {
     "peers": peers, "scale": scale, "soak": soak, "storage": storage, "tpcc": tpcc,
-    "transfers": transfers, "growth": growth, "scaling": scaling,
+    "transfers": transfers, "growth": growth, "scaling": scaling, "analytics": analytics,
 }
 
 
@@ -138,6 +139,13 @@ def parse():
         ("--quota", positive(float), 0.4, "cores per node"),
         ("--cgroup", path, None, "parent of the nodes' cgroups [default: this process's cgroup]"),
     )
+    command(
+        "analytics", "measure imports and data frames, and check TPC-C as SQL and TPC-H in DuckDB",
+        *common, *comparison, rounds[0],
+        ("--warehouses", positive(int), 1, "number of warehouses to import"),
+        ("--percent", positive(int), 100, "share of the specified customers and items"),
+    ).add_argument(
+        "parts", nargs="*", metavar="PART", help=f"{', '.join(analytics.PARTS)}; all by default")
     command(
         "storage", "measure one node on a slow disk, its restarts and its memory",
         *common, rounds[1],

@@ -105,7 +105,7 @@ def reshard(options, directory):
             cluster.stop(leader, signal.SIGKILL)
             time.sleep(10)
         cluster.start_node(leader)
-        tpcc.audit(cluster, files)
+        tpcc.audit(cluster)
         bounds = dict(before=(0, started), during=(started, ended), after=(ended, killed))
         periods = {name: cluster.period(*it) for name, it in bounds.items()}
         periods["failover"] = cluster.period(killed, None)

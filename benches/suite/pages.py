@@ -40,6 +40,8 @@ def generate(output):
     yield section("docs/scalability.md", scaling(scaled) if scaled else unpublished)
     if scaled:
         yield f"docs/{GROWTH_CHART}", growth_chart(scaled)
+    analyzed = saved("analytics")
+    yield section("docs/analytics.md", analytics(analyzed) if analyzed else unpublished)
     yield section("docs/tpcc.md", orders(tpcc) if tpcc else [])
     yield section("docs/transfers.md", transfers(bank) if bank else [])
     if peers:
@@ -70,6 +72,26 @@ def provenance(results):
         "Measured on {date} in one run of {minutes} minutes ({build}). All servers **and** the "
         "client shared {cores} cores ({cpu}), {machine_gib} GiB of memory and one {filesystem} "
         "disk, on which a 4 KiB fsync took {fsync_ms} ms.").format(**results)
+
+
+def analytics(results):
+    def row(name, own, other):
+        own, other = median(own), median(other)
+        return name, number(own), number(other), f"{own / other:.2f}"
+
+    blocks, rows = [provenance(results)], []
+    if loads := results.get("imports"):
+        name = "µs of CPU per imported row, against COPY"
+        rows.append(row(name, loads["aspen"], loads["postgres"]))
+    if frames := results.get("tpch"):
+        name = "seconds to read a million rows into Polars, against iterating"
+        rows.append(row(name, frames["frame"], frames["iteration"]))
+        blocks.append(f"TPC-H gave all {frames['answers']} reference answers.")
+    if checked := results.get("conditions"):
+        blocks.append(
+            "The twelve conditions of TPC-C held {checks} times during {commits:,} "
+            "transactions.".format(**checked))
+    return [*blocks, table(("median", "Aspen", "baseline", "ratio"), rows)]
 
 
 def orders(results):

@@ -53,7 +53,7 @@ def measure(options, directory):
             timeline += cluster.timeline
         for cgroup in cgroups.values():
             cgroup.lift()
-        tpcc.audit(cluster, files)
+        tpcc.audit(cluster)
         return dict(quota=quota, warehouses=each, contention=CONTENTION, percent=options.percent,
                     rows=rows, steps=steps, timeline=timeline)
 

@@ -139,7 +139,7 @@ def measure(options, directory):
         log("comparing the replicas")
         equal = [shard["equal"] for shard in cluster.cli("cluster", "verify")]
         expect("equal replicas", equal, [True] * cluster.shards)
-        tpcc.audit(cluster, files)
+        tpcc.audit(cluster)
         cluster.check_running()
         cluster.record_peak()
         return dict(

@@ -28,25 +28,35 @@ class Aspen(stores.Aspen):
         """Starts and loads the store. Returns its version, its rows and their size on one node."""
         version, _ = self.start(self.options.shards)
         rows = self.import_tables(files)
-        self.wait("the memtables to be flushed", lambda: self.memtable_bytes() < 2**20, 600)
+        self.flush()
         self.stop(1, signal.SIGTERM)
         size = sum(it.stat().st_size for it in self.directory.glob("1/**/state*.db*"))
         self.start_node(1)
         self.wait("the restart", self.is_settled)
         return version, rows, size
 
+    def flush(self):
+        self.wait("the memtables to be flushed", lambda: self.memtable_bytes() < 2**20, 600)
+
     def memtable_bytes(self):
         metrics = run(self.options.aspen, "--connect", self.address(), "cluster", "metrics")
         return sum(float(it.split()[-1]) for it in metrics.splitlines() if '"memtables"' in it)
 
     def import_tables(self, files):
+        self.upload(files)
+        return self.copy(files)
+
+    def upload(self, files):
         run(self.options.aspen, "build", EXAMPLE, "-o", files / "tpcc.wasm")
         self.cli("upload", files / "tpcc.wasm", "--name", "tpcc")
+
+    def copy(self, files):
         return sum(self.cli("table", "import", it, files / f"{it}.csv")["written"] for it in TABLES)
 
-    def export(self, table):
-        words = ("--connect", self.address(), "table", "export", table, "--csv")
-        return run(self.options.aspen, *words)
+    def sql(self, text):
+        """Returns the rows without a header, like `psql`."""
+        output = run(self.options.aspen, "--connect", self.address(), "sql", "--csv", input=text)
+        return output.partition("\n")[2]
 
     def kill_leader(self):
         """Kills and restarts the leader of the busiest shard."""
@@ -63,18 +73,22 @@ class Postgres(stores.Postgres):
 
     def populate(self, files):
         version, _ = self.start()
-        self.sql((ROOT / "benches/peers/tpcc.sql").read_text())
-        rows = 0
-        for table in TABLES:
-            copy = f"COPY {table} FROM '{files / table}.csv' (FORMAT csv, HEADER match)"
-            rows += int(self.sql(copy).split()[-1])
+        self.upload(files)
+        rows = self.copy(files)
         self.sql("VACUUM ANALYZE")
-        self.sql("CHECKPOINT")
+        self.flush()
         size = self.sql("SELECT " + " + ".join(f"pg_total_relation_size('{it}')" for it in TABLES))
         return version, rows, int(size)
 
-    def export(self, table):
-        return self.sql(f"COPY {table} TO STDOUT (FORMAT csv, HEADER)")
+    def upload(self, _):
+        self.sql((ROOT / "benches/peers/tpcc.sql").read_text())
+
+    def copy(self, files):
+        copy = "COPY {0} FROM '{1}/{0}.csv' (FORMAT csv, HEADER match)"
+        return sum(int(self.sql(copy.format(table, files)).split()[-1]) for table in TABLES)
+
+    def flush(self):
+        self.sql("CHECKPOINT")
 
 
 def measure(options, directory):
@@ -105,7 +119,7 @@ def measure(options, directory):
                 drive(aspen, options.mix, results[aspen]["clients"], 1)
                 killed.result()
         for store in results:
-            audit(store, files)
+            audit(store)
     settings = ("warehouses", "percent", "replicas", "shards", "mix", "rounds")
     return {it: getattr(options, it) for it in settings} | {"stores": list(results.values())}
 
@@ -141,15 +155,20 @@ def drive(store, mix, clients, share):
     return result
 
 
-def audit(store, files):
+def audit(store):
     log(f"checking {store.NAME}")
     initial = 300 * store.options.percent * store.options.warehouses
-    for table in TABLES[:-2]:
-        text = store.export(table)
-        (files / f"{table}.csv").write_text(text)
-        if function := {"orders": "new-order", "history": "payment"}.get(table):
-            expect(f"rows in {table}", text.count("\n"), initial + store.commits[function])
-    log("  " + run(sys.executable, EXAMPLE / "check.py", files))
+    for table, function in (("orders", "new-order"), ("history", "payment")):
+        rows = int(store.sql(f"select count(*) from {table}"))
+        expect(f"rows in {table}", rows, initial + store.commits[function])
+    check_conditions(store)
+
+
+def check_conditions(store):
+    statements = (EXAMPLE / "check.sql").read_text().split(";")[:-1]
+    for number, statement in enumerate(statements, 1):
+        expect(f"violations of condition {number}", store.sql(statement)[:200], "")
+    log(f"  {len(statements)} consistency conditions hold")
 
 
 def cpu_seconds(store):

@@ -20,7 +20,12 @@ refuse 'no such item' new-order 1 1 7 '[{item: 0, supplier: 1, quantity: 3}]'
 expect '[22, 22, 22, 22, 22, 22, 22, 22, 22, 22]' delivery 1 4
 expect 0 stock-level 1 1 10
 
-for table in $tables; do
-    "$ASPEN" table export "$table" --csv >"$files/$table.csv"
-done
-python3 "$directory/check.py" "$files"
+check() { "$ASPEN" sql --json <"$directory/check.sql" 2>&1; }
+violations=$(check) || true
+[ -z "$violations" ] || { echo "$violations" >&2; exit 1; }
+echo "the consistency conditions hold"
+
+# The check notices a payment that only the history has.
+sed -n 1,2p "$files/history.csv" |
+    "$ASPEN" table import history - --csv --skip id --generate id=1000000
+[ "$(check | cut -d , -f 1 | cut -d : -f 2 | xargs)" = "8 9 10" ]
