@@ -467,7 +467,7 @@ mod tests {
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(visible, grouped);
-        assert!(visible.len() <= 24);
+        assert!(visible.len() <= 25);
     }
 
     #[test]

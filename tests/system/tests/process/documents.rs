@@ -21,7 +21,7 @@ const CLUSTER: &str =
 
 /// Starts PostgreSQL until the script ends, and sets the variables with which `psql` finds it.
 const POSTGRESQL: &str = r#"mkfifo variables running
-pg_virtualenv -t sh -c 'env | sed -n "s/^PG/export PG/p" > variables; cat running' &
+PGPORT=25433 pg_virtualenv -t sh -c 'env | sed -n "s/^PG/export PG/p" > variables; cat running' &
 . ./variables
 exec 9> running
 trap 'exec 9>&-; kill %1 || true; wait' EXIT

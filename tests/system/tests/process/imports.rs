@@ -36,6 +36,8 @@ fn process_import_reads_what_postgresql_writes() {
         (2, '', false, NULL, '{}', NULL)) TO STDOUT"#;
     let mut program = Command::new("sh");
     program.args(["-c", r#"exec 3>&1; pg_virtualenv -t sh -c 'psql -Xc "$COPY" >&3' >&2"#]);
+    // Concurrent tests would choose the same free port.
+    program.env("PGPORT", "25432");
     let columns = " --columns id,full_name,active,photo,tags,seen";
     import_from(program.env("COPY", format!("{copy} (FORMAT csv)")), columns);
     import_from(program.env("COPY", copy), &format!("{columns} --copy-text"));

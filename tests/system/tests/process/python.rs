@@ -76,7 +76,7 @@ fn process_python_reads_tables_into_data_frames() {
     let packages = tempfile::tempdir().unwrap();
     assemble(packages.path());
     let mut command = with_tools();
-    command.args(["-B", "tests/frames.py", ASPEN]).current_dir(PACKAGE);
+    command.args(["-B", "-c", include_str!("frames.py"), ASPEN]);
     command.env("PYTHONPATH", packages.path()).env("ASPEN_CONNECT", &node.dir);
     let (code, output, errors) = reported(command.output().unwrap());
     assert_eq!(code, 0, "{output}{errors}");
