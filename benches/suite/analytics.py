@@ -25,7 +25,7 @@ ANSWERS = "datafusion-sqllogictest", "55.2.0"
 def measure(options, directory):
     if unknown := set(options.parts) - set(PARTS):
         raise Failure(f"unknown part {min(unknown)}; use {', '.join(PARTS)}")
-    return {name: globals()[name](options, directory / name) for name in options.parts or PARTS}
+    return {name: globals()[name](options, directory) for name in options.parts or PARTS}
 
 
 def imports(options, directory):
@@ -47,14 +47,19 @@ def imports(options, directory):
 
 def micros_per_row(store, files):
     """Counts the CPU time of the clients and the server until the rows are in the data files."""
-    def cpu_seconds():
+    def server_seconds():
         tpcc.wait_until_idle([store])
-        return tpcc.cpu_seconds(store) + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+        return tpcc.cpu_seconds(store)
 
-    before = cpu_seconds()
+    def client_seconds():
+        return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+
+    before = server_seconds() + client_seconds()
     rows = store.copy(files)
+    # The commands that wait for the flush are not part of the import.
+    clients = client_seconds()
     store.flush()
-    micros = round(1e6 * (cpu_seconds() - before) / rows, 1)
+    micros = round(1e6 * (server_seconds() + clients - before) / rows, 1)
     log(f"{store.NAME:10} {rows:,} rows, {micros} µs of CPU each")
     return micros
 
@@ -62,8 +67,8 @@ def micros_per_row(store, files):
 def conditions(options, directory):
     """Checks the conditions repeatedly while the standard mix runs on three nodes."""
     options = Namespace(**vars(options) | dict(shards=4, warehouses=4, percent=5))
-    files = tpcc.generate(options, directory)
-    with growth.Cluster(directory / "store", options, 3, 2) as cluster:
+    files = tpcc.generate(options, directory / "conditions")
+    with growth.Cluster(directory / "cluster", options, 3, 2) as cluster:
         cluster.start(options.shards)
         cluster.import_tables(files)
         with cluster.loaded(options.warehouses, 4):
@@ -75,6 +80,7 @@ def conditions(options, directory):
 
 def tpch(options, directory):
     """Imports TPC-H, and runs `frames.py` on it."""
+    directory = directory / "tpch"
     directory.mkdir()
     tools = ROOT / "target/tools/analytics"
     run(sys.executable, "-m", "venv", tools)

@@ -178,7 +178,7 @@ def describe(options):
         "fsync_ms": fsync_ms(options.data),
         "load_average": round(os.getloadavg()[0], 1),
         "keys": getattr(options, "keys", None),
-        "seconds": options.seconds,
+        "seconds": getattr(options, "seconds", None),
     }
 
 
