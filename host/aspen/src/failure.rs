@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use aspen_backup::BackupError;
-use aspen_client::{Error, ErrorKind};
+use aspen_client::{Error, ErrorKind, spell_options};
 use aspen_core::refusal::Refusal;
 use aspen_protocol::ErrorReply;
 use aspen_server::server::ServerError;
@@ -94,9 +94,10 @@ impl From<Error> for Failure {
             (_, Some(Refusal::WrongShard { .. })) => "; all keys must be on the same shard",
             _ if error.to_string().ends_with("force the write") => " with --force",
             _ if error.to_string().ends_with("pass a routing key") => " with --key",
+            _ if error.to_string().ends_with("a get or scan") => ", with --stale any",
             _ => "",
         };
-        Failure::new(error.kind(), format!("{error}{hint}"))
+        Failure::new(error.kind(), spell_options(&error, |name| format!("--{name}")) + hint)
     }
 }
 

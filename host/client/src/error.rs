@@ -92,7 +92,7 @@ impl Error {
     /// Returns the last discarded revision for `Compacted`; `None` if the change log is disabled.
     pub fn horizon(&self) -> Option<Revision> {
         match &self.0.detail {
-            Detail::Reply(ErrorReply::Compacted { horizon }) => *horizon,
+            Detail::Reply(ErrorReply::Compacted { horizon, .. }) => horizon.map(|it| it.0),
             _ => None,
         }
     }
@@ -290,6 +290,14 @@ impl Error {
         }
         Self::new(ErrorKind::OutcomeUnknown, format!("operation was partially applied: {self}"))
     }
+}
+
+/// Rewrites the options that a message suggests in the syntax of another interface. `spell`
+/// receives a name such as `allow-data-loss`.
+pub fn spell_options(message: impl Display, spell: impl Fn(&str) -> String) -> String {
+    let replace = |text: String, name| text.replace(&format!("the {name} option"), &spell(name));
+    let names = ["allow-breaking", "allow-data-loss", "allow-failing-timers"];
+    names.into_iter().fold(message.to_string(), replace)
 }
 
 const UNKNOWN: &str = "write outcome is unknown: ";

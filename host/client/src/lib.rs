@@ -125,7 +125,7 @@ pub use aspen_protocol::{
 pub use bytes::Bytes;
 pub use client::Client;
 pub use consumer::{Consumer, ConsumerOptions, ConsumerProgress, PausedConsumer, is_consumer_key};
-pub use error::{Error, ErrorKind};
+pub use error::{Error, ErrorKind, spell_options};
 pub use functions::{
     CallReply, DryRunReply, Invocation, LogPosition, QueryReply, Route, Subscription,
     UploadProgress,

@@ -45,6 +45,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// Maximum pause between attempts. For comparison, a leader election takes about a second.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
+/// An attempt ends at most a second after its deadline. If it is this late, the process was not
+/// running.
+const SUSPENSION_MIN: Duration = Duration::from_secs(2);
+
 /// Routes requests to the cluster.
 pub struct Link {
     transport: Arc<dyn Transport>,
@@ -378,7 +382,7 @@ impl Link {
         mut first: Option<Box<SentAttempt>>,
         repeated: &mut bool,
     ) -> Result<Response, Error> {
-        let end =
+        let mut end =
             first.as_ref().map_or_else(Instant::now, |it| it.sent) + self.timeout.max(attempt);
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut before = None::<Reason>;
@@ -428,6 +432,14 @@ impl Link {
                     (true, reason)
                 }
             };
+            if Instant::now() > end.max(sent) + SUSPENSION_MIN {
+                // The failure says nothing about the cluster. A write must not outlive its timeout.
+                if request.is_mutation() {
+                    let reason = "this process was suspended or overloaded";
+                    return Err(Error::timed_out(self.timeout, reason));
+                }
+                end = Instant::now() + self.timeout.max(attempt);
+            }
             let last = reason.or_earlier(before, end);
             if Instant::now() + backoff.peek() >= end {
                 return Err(Error::timed_out(self.timeout, &last.text));

@@ -12,15 +12,18 @@ use aspen_core::ids::{ComponentRef, RequestId, SessionId};
 use aspen_core::limits::SESSION_WINDOW;
 use aspen_core::sync::Mutex;
 use aspen_protocol::Request;
+use aspen_protocol::cost::is_upkeep;
 use tokio::sync::{Notify, RwLock};
 
 /// A client's sessions on one shard.
 ///
 /// A window cannot advance past its oldest request, so queued calls of a slow function would block
-/// every other write. While the shared window is full, each function therefore uses its own.
+/// every other write. While the shared window is full, each function therefore uses its own,
+/// and so do lease renewals.
 #[derive(Default)]
 pub struct Sessions {
     pub shared: LazySession,
+    renewals: Arc<LazySession>,
     overflow: Mutex<BTreeMap<Function, Arc<LazySession>>>,
 }
 
@@ -54,6 +57,9 @@ pub struct RequestSlot {
 impl Sessions {
     /// Returns the session for a request that finds the shared window full.
     pub fn overflow(&self, request: &Request) -> Arc<LazySession> {
+        if is_upkeep(request) {
+            return self.renewals.clone();
+        }
         let call = match request {
             Request::Idempotent { command, .. } if let Command::Call(call) = &**command => {
                 Some(call)
@@ -123,7 +129,21 @@ impl Drop for RequestSlot {
 
 #[cfg(test)]
 mod tests {
+    use aspen_core::ids::{LeaseId, ShardId};
+    use aspen_core::transaction::{Operation, Transact};
+
     use super::*;
+
+    #[test]
+    fn lease_renewals_do_not_share_a_full_window_with_writes() {
+        let sessions = Sessions::default();
+        let [renewal, write] = [Operation::KeepAlive, Operation::Revoke].map(|operation| {
+            let then = vec![operation(LeaseId::new(1))];
+            let command = Command::Transact(Transact { then, ..Transact::default() });
+            sessions.overflow(&Request::Write { shard: ShardId::new(0), request: None, command })
+        });
+        assert!(!Arc::ptr_eq(&renewal, &write));
+    }
 
     #[tokio::test]
     async fn in_flight_sequence_numbers_stay_within_the_window() {

@@ -190,7 +190,10 @@ fn run<S: State>(
             Ok(Outcome::Ticked.into())
         }
         Command::OpenSession => Ok(open_session(state, context).into()),
-        Command::Transact(transact) => transact::run(state, context, transact, true),
+        Command::Transact(transact) => match transact::check_revocable(state, entry, transact) {
+            Ok(()) => transact::run(state, context, transact, true),
+            Err(refusal) => Ok(refusal.into()),
+        },
         Command::Call(call) => call::run(state, functions, context, call, None),
         Command::Upload(upload) => Ok(components::upload(state, functions, deploy, upload)?.into()),
         Command::Tick if is_sealed => Ok(Outcome::Ticked.into()),
@@ -237,6 +240,10 @@ fn run<S: State>(
         Command::DiscardChanges => {
             let revision = state.header().revision;
             state.resident_mut().change_log.begin_after(revision, context.time);
+            Ok(Outcome::Retained.into())
+        }
+        Command::MeterChanges(budgets) => {
+            state.resident_mut().change_log.set_budgets(budgets, context.time);
             Ok(Outcome::Retained.into())
         }
         Command::Restore(part) => restore::restore(state, context, part),
@@ -317,27 +324,27 @@ fn open_session<S: State>(state: &mut S, context: &Context) -> Outcome {
     Outcome::SessionOpened { session: header.last_session }
 }
 
-/// Expires due leases in a separate revision before the command runs. Handles up to
+/// Expires due leases in separate revisions before the command runs. Handles up to
 /// [`EXPIRE_KEYS_MAX`] keys and empty leases; any remaining leases are left for the next entry.
 fn expire_leases<S: State>(state: &mut S, shard: ShardId, now: Timestamp) -> Result<(), HostError> {
-    let Some(mut lease) = first_due(state.resident(), now) else { return Ok(()) };
-    let mut writer = Writer::begin(state);
     let mut gone = 0;
-    loop {
-        // Count an empty lease as one key, since expiring it also takes time.
-        gone += writer.end_lease(lease)?.max(1);
-        match first_due(writer.state().resident(), now) {
-            Some(next) if (gone as usize) < EXPIRE_KEYS_MAX => lease = next,
-            _ => break,
+    let mut next = first_due(state.resident(), now);
+    while let Some((_, payer)) = next {
+        let mut writer = Writer::begin(state).owned_by(payer);
+        while let Some((lease, _)) = next.filter(|it| it.1 == payer) {
+            // Count an empty lease as one key, since expiring it also takes time.
+            gone += writer.end_lease(lease)?.max(1) as usize;
+            next = first_due(writer.state().resident(), now).filter(|_| gone < EXPIRE_KEYS_MAX);
         }
+        writer.finish(shard, || Cause::Expiry, |_| ByteView::default());
     }
-    writer.finish(shard, || Cause::Expiry, |_| ByteView::default());
     Ok(())
 }
 
-/// Returns the first expired lease that has no locked keys.
-fn first_due(resident: &Resident, now: Timestamp) -> Option<LeaseId> {
-    let Resident { leases, locks, .. } = resident;
+/// Returns the first expired lease that has no locked keys, and who pays for its changes.
+fn first_due(resident: &Resident, now: Timestamp) -> Option<(LeaseId, Owner)> {
+    let Resident { leases, locks, change_log, .. } = resident;
     let is_locked = |lease: &LeaseId| leases.keys(*lease).any(|key| locks.holder(key).is_some());
-    leases.due(now).find(|lease| locks.is_free() || !is_locked(lease))
+    let lease = leases.due(now).find(|lease| locks.is_free() || !is_locked(lease))?;
+    Some((lease, leases.get(lease).map_or(Owner::ADMIN, |it| change_log.payer(it.owner))))
 }

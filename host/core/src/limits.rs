@@ -306,6 +306,14 @@ pub const CHANGE_LOG_MS_DEFAULT: u64 = 3_600_000;
 /// shard.
 pub const CHANGE_LOG_BYTES_DEFAULT: u64 = 64 << 20;
 
+/// The capacity of a change log for the changes of tenants with a budget, as a multiple of its size
+/// limit. One tenant may be ahead of its rate by a quarter of this.
+pub const METERED_CHANGES_FACTOR: u64 = 16;
+
+/// The bytes per second that a tenant may add to a change log for each unit of its budget. This
+/// covers an update of a row and its index entries.
+pub const METERED_UNIT_BYTES: u64 = 1 << 10;
+
 /// The most by which a reshard that is behind or blocked lets a change log exceed its retention.
 /// Beyond this, the changes are discarded and the reshard is canceled, so that it cannot fill the
 /// disk. PostgreSQL's `max_slot_wal_keep_size` serves the same purpose.

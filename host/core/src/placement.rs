@@ -19,6 +19,6 @@ pub use router::{ShardCountError, ShardRouter, range_tag, tag, tag_hash};
 pub use routing::{Routing, TagSource};
 pub use table_keys::{
     TABLE_PREFIX, copy_on, copy_shard, copy_tag, descriptor_key, is_change_marker,
-    is_descriptor_key, is_shared_key, is_table_key,
+    is_descriptor_key, is_shared_key, is_table_key, table_name,
 };
 pub(crate) use table_keys::{row_tag, rows_with_tag, shard_tag};

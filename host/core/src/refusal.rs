@@ -14,9 +14,9 @@ use crate::key::{Key, Pattern};
 use crate::limits::{
     ALIASES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, JOBS_RUNNING_MAX,
     LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX,
-    PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READS_BYTES_MAX, RESULTS_BYTES_MAX,
-    TIMER_ARGS_BYTES_MAX, TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX, TIMERS_BYTES_MAX, TIMERS_MAX,
-    TXN_BYTES_MAX, TXN_OPS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
+    METERED_UNIT_BYTES, PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READS_BYTES_MAX,
+    RESULTS_BYTES_MAX, TIMER_ARGS_BYTES_MAX, TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX,
+    TIMERS_BYTES_MAX, TIMERS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
 };
 use crate::placement::Routing;
 
@@ -287,6 +287,19 @@ pub enum Refusal {
          cancel it"
     ))]
     Resharding,
+    /// The tenant has added to the change log faster than its budget allows, for too long.
+    #[snafu(display(
+        "tenant limit exceeded: a budget of {budget} allows {} bytes of old and new values per \
+         second on a shard: write less, or ask an administrator for a larger budget",
+        u64::from(*budget) * METERED_UNIT_BYTES
+    ))]
+    ChangeRate { budget: u32 },
+    /// Revoking the lease would delete a key that the tenant may not write.
+    #[snafu(display(
+        "access denied: lease {lease} has a key that this principal may not write: ask an \
+         administrator to detach the key or to revoke the lease"
+    ))]
+    LeaseKeyDenied { lease: LeaseId },
 }
 
 /// A shard resource that is divided among tenants.

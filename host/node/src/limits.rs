@@ -572,6 +572,9 @@ pub const BUDGETS_MAX: usize = 256;
 /// client's attempt timeout.
 pub const BUDGET_WAIT: Duration = Duration::from_secs(1);
 
+/// Interval at which a leader compares the budgets in its shard with those in the access list.
+pub const METERING_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Token bucket capacity, expressed as the time that it takes to refill. Fuel and response bytes
 /// are charged only after a request completes, so this limits how many expensive requests can start
 /// before the first one is charged.

@@ -14,7 +14,7 @@ use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Owner, RequestId, ShardId, Timestamp};
 use aspen_core::limits::{COMPONENT_BYTES_MAX, ENTRY_BYTES_MAX};
 use aspen_core::refusal::Refusal;
-use aspen_protocol::{ErrorReply, Request, cost};
+use aspen_protocol::{ErrorReply, Request};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -152,6 +152,7 @@ impl Proposal<'_> {
             );
             let mut outcomes = round.await.map(Vec::into_iter);
             let mut blocker = None;
+            let mut preempted = vec![];
             open.retain_mut(|(write, result)| {
                 let outcome = outcomes.as_mut().map_err(|error| error.clone());
                 let outcome = outcome.and_then(|all| all.next().ok_or(ErrorReply::OutcomeUnknown));
@@ -162,7 +163,7 @@ impl Proposal<'_> {
                         true
                     }
                     Some(Refusal::Preempted) => {
-                        self.charge_preempted(&write.entry);
+                        preempted.extend(call_of(&write.entry).cloned().zip(write.entry.quantum));
                         write.estimate = write.estimate.map(|it| it.raised());
                         self.may_wait
                     }
@@ -172,6 +173,17 @@ impl Proposal<'_> {
                     }
                 }
             });
+            for (call, fuel) in preempted {
+                let Self { runner, from, replica, .. } = self;
+                Box::pin(budgets::charge_run(
+                    &runner.access,
+                    from.caller(),
+                    replica.id,
+                    &call,
+                    fuel,
+                ))
+                .await;
+            }
             let Some((by, stamp)) = blocker.zip(stamp) else { continue };
             let mut since = Instant::now();
             let limit = if self.may_wait { LOCKED_WAIT } else { BATCH_LOCK_WAIT };
@@ -221,14 +233,6 @@ impl Proposal<'_> {
         let proposed = replica.propose_batched(&batch, permit.map(|it| Box::new(it) as _)).await;
         add_elapsed(&mut waits.log, &mut since);
         Ok(proposed?)
-    }
-
-    /// Charges budgets for the fuel of a preempted call, which no response reports.
-    fn charge_preempted(&self, entry: &Entry) {
-        let Some((client, call)) = self.from.client.zip(call_of(entry)) else { return };
-        let units = cost::of_fuel(entry.quantum);
-        client.account.meter.charge(units);
-        budgets::of_call(&self.runner.access, call).iter().for_each(|meter| meter.charge(units));
     }
 }
 

@@ -111,7 +111,10 @@ fn of_command(command: &Command) -> Option<String> {
         Command::Reserve(_) | Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             return None;
         }
-        Command::SpaceAlarm(_) | Command::Reshard(..) | Command::DiscardChanges => return None,
+        Command::SpaceAlarm(_)
+        | Command::Reshard(..)
+        | Command::DiscardChanges
+        | Command::MeterChanges(_) => return None,
         Command::Noop | Command::Conclude(_) | Command::Forget(_) => return None,
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => return None,
         Command::Resume { .. } | Command::Restore(_) | Command::FireTimer(_) => return None,

@@ -153,7 +153,9 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::Noop | Command::Conclude(_) | Command::Forget(_) | Command::SpaceAlarm(_) => {
             grant.require(Permission::Admin)
         }
-        Command::Reshard(..) | Command::DiscardChanges => grant.require(Permission::Admin),
+        Command::Reshard(..) | Command::DiscardChanges | Command::MeterChanges(_) => {
+            grant.require(Permission::Admin)
+        }
         Command::Tick | Command::SwitchProfile(_) | Command::Verify => {
             grant.require(Permission::Admin)
         }

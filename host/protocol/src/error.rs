@@ -7,6 +7,7 @@ use std::fmt;
 use aspen_core::access::Permission;
 use aspen_core::ids::{LayoutId, Name, NodeId, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
+use aspen_core::placement::{TABLE_PREFIX, table_name};
 use aspen_core::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
@@ -54,9 +55,10 @@ pub enum ErrorReply {
     ViewLost,
     /// The requested changes are no longer retained, or the change log is disabled.
     Compacted {
-        /// The revision after which change sets are still retained, or `None` if the change log is
-        /// disabled.
-        horizon: Option<Revision>,
+        shard: ShardId,
+        /// The revision and time after which change sets are still retained, or `None` if the
+        /// change log is disabled.
+        horizon: Option<(Revision, Timestamp)>,
     },
     /// The client lacks this permission.
     Denied { needs: Permission },
@@ -122,13 +124,27 @@ impl fmt::Display for ErrorReply {
                 write!(f, "live queries are at their memory limit; close some or read less data")
             }
             Self::ViewLost => write!(f, "the read view has expired; start the scan again"),
-            Self::Compacted { horizon: Some(horizon) } => {
-                write!(f, "changes up to {horizon} are no longer retained")
-            }
-            Self::Compacted { horizon: None } => write!(
+            Self::Compacted { shard, horizon: Some((revision, time)) } => write!(
+                f,
+                "changes up to {revision} are no longer retained on shard {shard}, whose history \
+                 begins at {}: use a later time or start from a new scan; `aspen cluster \
+                 retention` sets how much is kept",
+                exact_time(*time)
+            ),
+            Self::Compacted { horizon: None, .. } => write!(
                 f,
                 "the change log is disabled; enable it with `aspen cluster retention --time 1h`"
             ),
+            Self::Denied { needs: needs @ (Permission::Read(keys) | Permission::Write(keys)) }
+                if let Some(table) = table_name(keys.begin()) =>
+            {
+                let verb = if matches!(needs, Permission::Read(_)) { "read" } else { "write" };
+                write!(
+                    f,
+                    "access denied: cannot {verb} table {table}; this request requires the \
+                     permission {verb}:{TABLE_PREFIX}{table}/*"
+                )
+            }
             Self::Denied { needs } => {
                 write!(f, "access denied: this request requires the permission {needs}")
             }

@@ -310,3 +310,25 @@ async fn cluster_historical_read_fails_if_values_are_not_retained_or_exceed_the_
     assert_eq!(scan("many/7").await.unwrap().len(), 1, "fewer keys can be read");
     store.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_ordered_watch_starts_after_a_partly_discarded_transaction() {
+    let cluster = Cluster::with_shards(1, 2, Timing::default()).await;
+    let client = cluster.client().await;
+    client.admin().set_retention(Retention { ms: u64::MAX, bytes: 4096 }).await.unwrap();
+    let keys = Vec::from_iter((0..8).map(|number| format!("k{number}")));
+    let all = |value| keys.iter().fold(client.transaction(), |it, key| it.put(key, value)).commit();
+    all("1").await.unwrap();
+    // A read waits for every shard to finish the commit.
+    client.get_many(&keys, ReadAt::Latest).await.unwrap();
+    for _ in 0..5 {
+        client.put("other", [0; 1000]).await.unwrap();
+    }
+    let options = WatchOptions::default().from(WatchFrom::Start);
+    let mut watch = client.watch_ordered(KeyRange::prefix("k"), options).await.unwrap();
+    client.admin().set_retention(Retention::default()).await.unwrap();
+    all("2").await.unwrap();
+    let batch = watch.recv().await.unwrap();
+    assert_eq!(batch.sets.iter().flat_map(|set| &set.changes).count(), keys.len());
+    cluster.stop().await;
+}

@@ -450,3 +450,65 @@ async fn cluster_tenant_completes_more_concurrent_snapshot_scans_than_it_has_vie
     futures::future::try_join_all(scans).await.unwrap();
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_large_puts_of_a_tenant_with_a_budget_keep_the_history() {
+    let (cluster, admin) = start(1, 1).await;
+    let eve = tenant(&cluster, &admin, "eve", &["write:eve"]).await.client;
+    admin.admin().change_access(set("eve", None, None, Some(2_000))).await.unwrap();
+    let revision = admin.put("k", "old").await.unwrap().revision;
+    admin.put("k", "new").await.unwrap();
+    for _ in 0..70 {
+        eve.put("eve", vec![0; 1 << 20]).await.unwrap();
+    }
+    let found = admin.get_many(["k"], ReadAt::Revision(revision)).await.unwrap();
+    assert_eq!(found.records[0].as_ref().unwrap().value.as_bytes(), b"old");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_tenant_cannot_revoke_keys_that_it_may_no_longer_write() {
+    let (cluster, admin) = start(1, 1).await;
+    let eve = tenant(&cluster, &admin, "eve", &["write"]).await.client;
+    let lease = eve.leases().grant("k", Duration::from_secs(600)).await.unwrap();
+    for key in ["kept", "lost"] {
+        eve.put_expiring(key, "", lease.into()).await.unwrap();
+    }
+    let permissions = vec!["write:kept".parse().unwrap()];
+    let narrow = AccessChange::SetRole { role: name("eve"), permissions };
+    admin.admin().change_access(narrow).await.unwrap();
+    let denied = eve.leases().revoke(lease).await.unwrap_err();
+    assert!(matches!(denied.refusal(), Some(Refusal::LeaseKeyDenied { .. })), "{denied}");
+    assert_eq!(admin.put("lost", "detached").await.unwrap().version.get(), 2);
+    eve.leases().revoke(lease).await.unwrap();
+    assert_eq!(admin.get("kept").await.unwrap(), None);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_prefix_budget_follows_the_default_key_scope_and_not_the_routing_key() {
+    let (cluster, admin) = start(1, 1).await;
+    let may = ["deploy:own", "call:own", "query:own", "read:eve/*", "write:eve/*"];
+    let eve = tenant(&cluster, &admin, "eve", &may).await.client;
+    eve.functions().upload("own", guests::component("bank")).await.unwrap();
+    for prefix in ["ada/*", "eve/*"] {
+        admin.admin().set_budget(&prefix.parse().unwrap(), 1_000.try_into().ok()).await.unwrap();
+    }
+    let args = [Val::String("eve/{t}".into()), Val::U64(9)];
+    eve.call("own", "open", "ada/{t}", &args).await.unwrap();
+    eve.query("own", "balance", "ada/{t}", &args[..1], ReadAt::Latest).await.unwrap();
+    let usage = admin.admin().budgets().await.remove(0).1.unwrap();
+    assert!(usage[0].requests == 0 && usage[1].requests >= 2, "{usage:?}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_denial_names_the_table() {
+    let (cluster, admin) = start(1, 2).await;
+    let eve = tenant(&cluster, &admin, "eve", &["read:eve"]).await.client;
+    let denied = eve.tables().describe("order").await.unwrap_err().to_string();
+    let remedy =
+        "cannot read table order; this request requires the permission read:@table/order/*";
+    assert!(denied.ends_with(remedy), "{denied}");
+    cluster.stop().await;
+}

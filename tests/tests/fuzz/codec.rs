@@ -340,7 +340,10 @@ fn responses() -> Vec<Response> {
         Response::ViewClosed,
         Response::Disk(DiskUse { log: 300, log_max: 1 << 30, ..DiskUse::default() }),
         Response::Error(ErrorReply::ViewLost),
-        Response::Error(ErrorReply::Compacted { horizon: Some(Revision::new(300)) }),
+        Response::Error(ErrorReply::Compacted {
+            shard: ShardId::new(3),
+            horizon: Some((Revision::new(300), Timestamp::new(400))),
+        }),
         Response::Changes(changes()),
     ];
     responses.extend(responses_about_functions());

@@ -28,7 +28,7 @@ use aspen_server::metrics::{replace_file, text_of_backup};
 
 pub const BACKUP_HELP: &str = "\
 Examples:
-  # Take a full backup; rerun the command to resume it after an interruption
+  # Take a full backup; after an interruption, the same command keeps the complete shards
   aspen backup /backup/monday
   # Stream a backup as a tar archive
   aspen backup - | ssh vault 'cat > monday.tar'
@@ -162,9 +162,36 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
     }
     let bar = Bar::new("copied");
     let files = options.copying.encryption.files(directory);
+    let earlier = saved_shards(&files);
+    if let Some((_, saved)) = &earlier {
+        bar.bar.suspend(|| eprintln!("an unfinished backup has {saved}"));
+    }
     let made = backup::create(client, &files, options.copying.rate, |size| bar.add(size));
-    let manifest = interruptible(made, "interrupted: run the same command to resume").await??;
+    let manifest = interruptible(made, "interrupted").await.map_err(|_| {
+        Failure::other(match saved_shards(&files) {
+            Some((_, saved)) => format!(
+                "interrupted after {saved}; the same command copies the others, as long as the \
+                 cluster retains the changes since this backup began"
+            ),
+            None => "interrupted before any shard was complete; run the same command to start over"
+                .into(),
+        })
+    })??;
+    if earlier.is_some_and(|(time, _)| time != manifest.time) {
+        bar.bar.finish_and_clear();
+        eprintln!(
+            "aspen: note: the backup started over, because its point in time or its files could \
+             no longer be read; see `aspen cluster retention`"
+        );
+    }
     bar.saved(options.json, &manifest, &manifest.functions.differences)
+}
+
+/// Returns the timestamp and the progress of an unfinished backup, if it has a complete shard.
+fn saved_shards(files: &Files) -> Option<(u64, String)> {
+    let pending = backup::Manifest::read_pending(files).ok()??;
+    let saved = usize::from(pending.shards) - pending.missing_shards().len();
+    (saved > 0).then(|| (pending.time, format!("{saved} of {} shards", pending.shards)))
 }
 
 /// Streams a backup as a tar archive. Only files that are still being written use local disk space.

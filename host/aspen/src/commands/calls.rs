@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 use crate::commands::dry_run::{effects_json, print_effects};
 use crate::commands::idempotency::Idempotency;
 use crate::commands::names;
-use crate::commands::serving::stop_signal;
+use crate::commands::serving::{exit_on_signal_if_blocked, stop_signal};
 use crate::commands::values::{at, duration, key};
 use crate::failure::Failure;
 use crate::print::{print_json, print_line, try_print};
@@ -159,6 +159,7 @@ pub async fn follow(
     let call =
         invocation(parse(client, RunMode::Query, name, function, args).await?, function, key);
     let mut results = Invocation { cross_shard: *cross_shard, ..call }.subscribe(client);
+    exit_on_signal_if_blocked();
     let mut end = pin!(tokio_real::time::timeout(timeout.unwrap_or(Duration::MAX), stop_signal()));
     let mut has_result = false;
     loop {

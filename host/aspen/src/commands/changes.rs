@@ -10,7 +10,7 @@ use aspen_client::{
 use clap::Args;
 use serde_json::{Value as Json, json};
 
-use crate::commands::serving::stop_signal;
+use crate::commands::serving::{exit_on_signal_if_blocked, stop_signal};
 use crate::commands::values::{at, bytes, duration, key, millis, prefix};
 use crate::failure::Failure;
 use crate::print::{bytes_json, exact_time, print_json, print_line, size, time, try_print, vals};
@@ -133,6 +133,7 @@ pub async fn watch(
     }
     let range = options.prefix.clone().unwrap_or_else(KeyRange::all);
     let wanted = WatchOptions::default().from(from).before(before).keys_only(keys_only);
+    exit_on_signal_if_blocked();
     let end = || tokio_real::time::timeout(timeout.unwrap_or(Duration::MAX), stop_signal());
     if options.cuts {
         let cuts = client.watch_ordered(range, wanted).await?;

@@ -13,7 +13,7 @@ use aspen_core::placement::descriptor_key;
 use aspen_tables::layout;
 
 use crate::commands::keys::{Export, Scan, scan_checked};
-use crate::commands::serving::interruptible;
+use crate::commands::serving::{exit_on_signal_if_blocked, interruptible};
 use crate::failure::Failure;
 use crate::print::print_line;
 
@@ -36,6 +36,7 @@ pub async fn run(client: &Client, options: &Export) -> Result<(), Failure> {
     let json = !csv;
     let options =
         Scan { prefix, limit, reverse, keys_only, stale, consistent, at, token, json, csv };
+    exit_on_signal_if_blocked();
     let exported =
         interruptible(scan_checked(client, &options, check_table), "interrupted").await.flatten();
     if exported.is_err() {

@@ -15,7 +15,7 @@ use crate::commands::backup::{BACKUP_HELP, secret_keys};
 use crate::commands::backup_bar::Bar;
 use crate::commands::import::wait_for_disk_failure;
 use crate::commands::quota::check_key_limit;
-use crate::commands::serving::{compile_in_subprocess, keep_files_private};
+use crate::commands::serving::{compile_in_subprocess, interruptible, keep_files_private};
 use crate::commands::values::{now, past};
 use crate::failure::Failure;
 use crate::print::{bytes_json, emit};
@@ -32,6 +32,9 @@ Examples:
   aspen cluster unpause
   # Resume everything and save the missed keys for manual processing
   aspen cluster unpause --skip --json > missed";
+
+const INTERRUPTED: &str =
+    "interrupted: the restore is incomplete; run the same command to start over";
 
 /// `aspen backup restore`
 #[derive(Debug, Args)]
@@ -115,7 +118,8 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         };
         Ok((hash, node.client().await?.tables().jobs().await?))
     };
-    let (hash, jobs) = init_filled(data, shards.unwrap_or(before), *replicas, fill).await?;
+    let filled = init_filled(data, shards.unwrap_or(before), *replicas, fill);
+    let (hash, jobs) = interruptible(filled, INTERRUPTED).await??;
     bar.end("restored", *json, bar.done(), Some(hash), &[(time, time)], &differences)?;
     for job in jobs.iter().filter(|job| job.is_running()) {
         eprintln!(

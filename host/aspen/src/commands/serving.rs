@@ -1,13 +1,17 @@
 //! Helpers for commands that run nodes: out-of-process compilation, readiness and shutdown.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use aspen_functions::CompileCheck;
 use rustix::fs::Mode;
 
 use crate::failure::Failure;
 use aspen_server::server;
+
+/// How long an interrupted command waits for the reader of its output.
+const BLOCKED_WAIT: Duration = Duration::from_secs(1);
 
 /// Returns the path of this binary. On Linux, it works even if the binary has been replaced.
 pub fn own_binary() -> std::io::Result<PathBuf> {
@@ -57,6 +61,28 @@ pub async fn interruptible<T>(work: impl Future<Output = T>, message: &str) -> R
         done = work => Ok(done),
         () = stop_signal() => Err(Failure::other(message)),
     }
+}
+
+/// Makes a signal end the process if the command cannot handle it, because it is blocked on a
+/// reader of its output.
+pub fn exit_on_signal_if_blocked() {
+    if std::io::stdout().is_terminal() {
+        return;
+    }
+    let signal = stop_signal();
+    tokio_real::spawn(async {
+        signal.await;
+        // A writer holds this lock.
+        let unlocked = || tokio_real::task::spawn_blocking(|| drop(std::io::stdout().lock()));
+        while tokio_real::time::timeout(BLOCKED_WAIT, unlocked()).await.is_ok() {
+            tokio_real::time::sleep(BLOCKED_WAIT / 10).await;
+        }
+        // Standard error may be the same pipe.
+        let report = || eprintln!("aspen: interrupted; the output is incomplete");
+        let _ =
+            tokio_real::time::timeout(BLOCKED_WAIT, tokio_real::task::spawn_blocking(report)).await;
+        std::process::exit(1);
+    });
 }
 
 async fn received(signal: std::io::Result<tokio_real::signal::unix::Signal>) {

@@ -28,6 +28,7 @@ use aspen_client::{Client, ReadAt};
 use clap::Args;
 
 use self::output::Format;
+use crate::commands::serving::exit_on_signal_if_blocked;
 use crate::commands::values::at;
 use crate::failure::Failure;
 
@@ -81,6 +82,7 @@ pub async fn run(client: &Client, options: &Sql) -> Result<(), Failure> {
     if tokens::statements(&script).is_empty() {
         return Err(Failure::usage("there is no statement to run"));
     }
+    exit_on_signal_if_blocked();
     statement::run_all(client, &script, at, format).await
 }
 

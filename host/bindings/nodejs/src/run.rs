@@ -2,7 +2,7 @@
 
 use std::future::pending;
 
-use aspen_client::{Error, ErrorKind};
+use aspen_client::{Error, ErrorKind, spell_options};
 use napi::bindgen_prelude::{Env, PromiseRaw, ToNapiValue};
 use napi_derive::napi;
 use serde_json::json;
@@ -57,7 +57,10 @@ where
 pub fn to_error(error: Error) -> napi::Error {
     let keys: Vec<_> = error.conflicts().iter().map(|it| it.key.as_bytes()).collect();
     let kind = error.kind().name();
-    let message = error.to_string();
+    let message = spell_options(&error, |name| {
+        let append = |all: String, word: String| all + &word[..1].to_uppercase() + &word[1..];
+        name.split('-').map(String::from).reduce(append).unwrap_or_default() + ": true"
+    });
     let error = json!({ "kind": kind, "message": message, "keys": keys, "log": error.log() });
     napi::Error::from_reason(error.to_string())
 }

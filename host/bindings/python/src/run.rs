@@ -12,12 +12,14 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use aspen_client::{Error, ErrorKind};
+use aspen_client::{Error, ErrorKind, spell_options};
 use aspen_core::sync::Mutex;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use tokio_real::runtime::{Builder, Handle, Runtime};
 use tokio_real::task::AbortHandle;
+
+use crate::greenlet::Greenlet;
 
 /// The event loop of an asyncio client; `None` for a blocking client.
 pub type Loop<'a, 'py> = Option<&'a Bound<'py, EventLoop>>;
@@ -45,7 +47,8 @@ pub fn plain(value: impl for<'py> IntoPyObject<'py> + Send + 'static) -> Deferre
 pub fn exception(error: Error) -> PyErr {
     let create = |py: Python<'_>| {
         let class = py.import("aspen.errors")?.getattr(error.kind().name())?;
-        let exception = class.call1((error.to_string(),))?;
+        let message = spell_options(&error, |name| name.replace('-', "_") + "=True");
+        let exception = class.call1((message,))?;
         match error.kind() {
             ErrorKind::Conflict => {
                 let keys: Vec<_> = error.conflicts().iter().map(|it| it.key.as_bytes()).collect();
@@ -169,8 +172,28 @@ where
             let running = event_loop.get().running(event_loop.py())?;
             Completions::begin(&running, &threads()?, Box::pin(work))
         }
-        None => Python::attach(|py| block_on(py, work)?(py)),
+        None => Python::attach(|py| match Greenlet::current(py)? {
+            Some(greenlet) => yield_for(&greenlet, py, Box::pin(work)),
+            None => block_on(py, work)?(py),
+        }),
     }
+}
+
+/// Runs `work`, and lets other greenlets run until it ends.
+fn yield_for(greenlet: &Greenlet<'_>, py: Python<'_>, work: Work) -> Reply {
+    let (sender, receiver) = mpsc::channel();
+    let waker = greenlet.waker();
+    let task = threads()?.spawn(async move {
+        // Sending fails if the greenlet was killed or has timed out.
+        let _ = sender.send(work.await);
+        drop(waker);
+    });
+    greenlet.wait().inspect_err(|_| task.abort())?;
+    finish(py, receiver.try_recv().unwrap_or_else(|_| Err(interrupted())))
+}
+
+fn interrupted() -> Error {
+    Error::new(ErrorKind::OutcomeUnknown, "the operation was interrupted")
 }
 
 /// Runs `work`, and waits for it without the GIL.
@@ -193,12 +216,7 @@ pub fn block_on<T: Send + 'static>(
         match done {
             Ok(done) => return done.map_err(exception),
             Err(RecvTimeoutError::Timeout) => py.check_signals().inspect_err(|_| task.abort())?,
-            Err(RecvTimeoutError::Disconnected) => {
-                return Err(exception(Error::new(
-                    ErrorKind::OutcomeUnknown,
-                    "the operation was interrupted",
-                )));
-            }
+            Err(RecvTimeoutError::Disconnected) => return Err(exception(interrupted())),
         }
     }
 }

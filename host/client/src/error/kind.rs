@@ -124,6 +124,7 @@ impl ErrorKind {
             | TooManyQuotas
             | TooManyJobs
             | TooManyIdempotencyKeys
+            | ChangeRate { .. }
             | OverShare { .. } => Self::ResourceExhausted,
             JobRunning { .. } | JobCommitted { .. } | ParametersChanged => Self::FailedPrecondition,
             UploadIncomplete | WrongLayout { .. } | Resharding | ReshardOver => {
@@ -132,7 +133,7 @@ impl ErrorKind {
             Locked { .. } | AttemptOver | ComponentChanged | Preempted | Sealed => {
                 Self::Unavailable
             }
-            LeaseNotOwned { .. } | AuthorRevoked => Self::PermissionDenied,
+            LeaseNotOwned { .. } | LeaseKeyDenied { .. } | AuthorRevoked => Self::PermissionDenied,
         }
     }
 }

@@ -241,3 +241,14 @@ async fn idle_link_finds_the_last_available_node_within_one_interval() {
     sleep(discovery::SYNC_INTERVAL * 3 / 2).await;
     assert_eq!(link.nodes(), [member]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn read_is_repeated_after_the_process_was_suspended() {
+    let client = link(&[2]);
+    client.1.failing.lock().push(2);
+    let suspend = async {
+        client.1.failing.lock().clear();
+        tokio::time::advance(10 * TIMEOUT).await;
+    };
+    assert_eq!(futures::join!(contacted(&client, Target::AnyNode), suspend).0, [2, 2]);
+}

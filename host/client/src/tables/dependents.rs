@@ -136,7 +136,7 @@ impl Tables<'_> {
             let used = list(aliases(&|schema| field.position_in(&schema.fields).is_some()));
             objections.push(format!(
                 "the migration would discard values of {table}.{}{}; declare the field and all of \
-                 its parts in both row types, or confirm with --allow-data-loss",
+                 its parts in both row types, or confirm with the allow-data-loss option",
                 field.name,
                 used.map(|used| format!(", which is also used by {used}")).unwrap_or_default()
             ));
@@ -148,7 +148,7 @@ impl Tables<'_> {
             {
                 objections.push(format!(
                     "the migration would stop enforcing {index} of {table}, which is declared by \
-                     {used}; declare it too, or confirm with --allow-data-loss"
+                     {used}; declare it too, or confirm with the allow-data-loss option"
                 ));
             }
         }
@@ -156,7 +156,7 @@ impl Tables<'_> {
         if let Some(others) = outdated.filter(|_| !allow.breaking) {
             objections.push(format!(
                 "migrating table {table} would break alias {others}; confirm with \
-                 --allow-breaking, and then deploy each of them with version {}",
+                 the allow-breaking option, and then deploy each of them with version {}",
                 target.version
             ));
         }
@@ -255,7 +255,7 @@ fn timer_objection(timers: &[String]) -> Option<String> {
     (!timers.is_empty()).then(|| {
         format!(
             "the change would break pending timers:\n  {}\nwait until they have run, cancel them, \
-             or confirm with --allow-failing-timers",
+             or confirm with the allow-failing-timers option",
             timers.join("\n  ")
         )
     })

@@ -133,7 +133,10 @@ impl Attempts {
         if self.started >= ATTEMPTS_MAX {
             return Err(Error::new(
                 ErrorKind::Conflict,
-                format!("transaction failed with a conflict on all {ATTEMPTS_MAX} attempts"),
+                format!(
+                    "transaction failed with a conflict on all {ATTEMPTS_MAX} attempts; update \
+                     hot keys with a function, which waits its turn instead"
+                ),
             ));
         }
         // After a longer backoff, the records from the last conflict are probably outdated. Reusing

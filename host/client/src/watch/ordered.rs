@@ -14,9 +14,9 @@
 use std::time::Duration;
 
 use aspen_core::change::ChangeSet;
-use aspen_core::ids::{ShardId, Timestamp};
+use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::KeyRange;
-use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, request};
+use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, ErrorReply, request};
 use futures::future::try_join_all;
 use futures::stream::{Stream, unfold};
 
@@ -83,7 +83,16 @@ impl Client {
             changes.positions().map(|(shard, at)| (shard, ChangesFrom::After(at))).collect();
         let later = vec![];
         let waiting = None;
-        Ok(OrderedWatch { client, range, options, time, waiting, positions, later, changes })
+        let mut watch =
+            OrderedWatch { client, range, options, time, waiting, positions, later, changes };
+        // Each shard has chosen its own position, so a transaction may have a part on either side.
+        match watch.options.from {
+            _ if watch.positions.len() == 1 => {}
+            WatchFrom::Start => watch.time = watch.latest_horizon().await?,
+            WatchFrom::Now => drop(watch.batch(self.link().latest_time()).await?),
+            _ => {}
+        }
+        Ok(watch)
     }
 }
 
@@ -114,6 +123,22 @@ impl OrderedWatch {
             let is_open = next.as_ref().err().is_none_or(Error::is_transient);
             Some((next, is_open.then_some(watch)))
         })
+    }
+
+    /// Returns the time after which every shard has retained its changes.
+    async fn latest_horizon(&self) -> Result<Timestamp, Error> {
+        let mut latest = Timestamp::default();
+        for (shard, _) in &self.positions {
+            let request = request(*shard, self.range.clone(), &self.options, 1);
+            let from = ChangesFrom::After(Revision::default());
+            let first = self.client.read_changes(ChangesRequest { from, bytes: 1, ..request });
+            let Err(error) = first.await else { continue };
+            let Some(ErrorReply::Compacted { horizon: Some((_, time)), .. }) = error.reply() else {
+                return Err(error);
+            };
+            latest = latest.max(*time);
+        }
+        Ok(latest)
     }
 
     /// Reads all shards up to `time`.

@@ -130,8 +130,8 @@ impl Grant {
         })
     }
 
-    /// Returns the deployer record for this client, including the keys that it may access.
-    pub fn deployer(&self, owner: Owner) -> Tenant {
+    /// Returns the record of this client for a log entry, including the keys that it may access.
+    pub fn tenant(&self, owner: Owner) -> Tenant {
         let mut tenant = Tenant::from(owner);
         for permission in &self.permissions {
             match permission {

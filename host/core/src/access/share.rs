@@ -20,9 +20,9 @@ use crate::limits::SHARE_DIVISOR;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
     pub owner: Owner,
-    /// The keys that the principal may read. Empty unless the entry deploys a component.
+    /// The keys that the principal may read. Empty unless the command needs them.
     pub read: Vec<Pattern>,
-    /// The keys that the principal may write. Empty unless the entry deploys a component.
+    /// The keys that the principal may write. Empty unless the command needs them.
     pub write: Vec<Pattern>,
 }
 

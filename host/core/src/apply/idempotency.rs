@@ -13,6 +13,8 @@
 //! that commits. A binding expires no earlier than the claims that it answered. Conflicts, faults
 //! and refusals leave the key unused. Out of scope: a client's own retries (`state/session.rs`).
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use byteview::ByteView;
 
@@ -91,16 +93,20 @@ pub fn expired_keys(view: &dyn View, now: Timestamp, max: usize) -> Result<Vec<K
 
 /// Deletes a bounded number of expired records. Lookups already ignore them.
 pub fn expire<S: State>(state: &mut S, context: &Context) -> Result<(), HostError> {
-    let mut deletes = vec![];
+    let mut deletes = BTreeMap::<Owner, Vec<WriteOp>>::new();
     let mut bytes = 0;
     for key in expired_keys(state, context.time, IDEMPOTENCY_EXPIRE_MAX)? {
         bytes += state.get_for_write(&key)?.map_or(0, |record| record.value.as_bytes().len());
-        deletes.push(WriteOp::Delete { key });
+        let owner = Internal::get(state, &key)?.map_or(Owner::ADMIN, |record| record.owner);
+        let payer = state.resident().change_log.payer(owner);
+        deletes.entry(payer).or_default().push(WriteOp::Delete { key });
         if bytes >= IDEMPOTENCY_PART_BYTES {
             break;
         }
     }
-    if deletes.is_empty() { Ok(()) } else { commit(state, context, Cause::Expiry, deletes) }
+    deletes.into_iter().try_for_each(|(owner, deletes)| {
+        commit(state, &Context { owner, ..*context }, Cause::Expiry, deletes)
+    })
 }
 
 fn bind<S: State>(
@@ -129,7 +135,7 @@ fn bind<S: State>(
 
 /// Returns the outcome of a request whose key is used, or cannot be used if it `commits`.
 pub fn check(
-    view: &impl View,
+    view: &impl State,
     context: &Context,
     claim: &Claim,
     commits: bool,
@@ -156,6 +162,11 @@ pub fn check(
         None if !commits => return Ok(None),
         // The key may have been bound to another shard since then.
         None if claim.expires <= context.time => Refusal::IdempotencyExpired,
+        None if let Some(refusal) =
+            view.resident().change_log.check_rate(claim.owner, context.time) =>
+        {
+            refusal
+        }
         None if has_capacity(view, claim.owner)? => return Ok(None),
         None => Refusal::TooManyIdempotencyKeys,
     };
@@ -200,7 +211,7 @@ fn commit<S: State>(
     cause: Cause,
     writes: impl IntoIterator<Item = WriteOp>,
 ) -> Result<(), HostError> {
-    let mut writer = Writer::begin(state);
+    let mut writer = Writer::begin(state).owned_by(context.owner);
     for write in writes {
         writer.write(&write)?;
     }

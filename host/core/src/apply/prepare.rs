@@ -15,7 +15,7 @@ use crate::bug::{Bug, is_injected};
 use crate::codec::encoded_len;
 use crate::entry::Outcome;
 use crate::ids::{Owner, TxnId, Version};
-use crate::key::Key;
+use crate::key::{Key, is_internal};
 use crate::limits::{GROUP_BYTES_MAX, RESULTS_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::state::State;
@@ -157,6 +157,12 @@ fn check<S: State>(
     };
     let over_share = check_share(state, owner, writes_of(&transact.then).filter(is_counted))?;
     let refusal = check_grants(state.resident(), owner, transact.leases()).err().or(over_share);
+    let too_fast = state.resident().change_log.check_rate(owner, context.time);
+    let branches = [&transact.then].into_iter().chain(&transact.otherwise);
+    let mut writes = branches.flat_map(|operations| writes_of(operations));
+    let refusal = refusal
+        .or(too_fast
+            .filter(|_| writes.any(|it| !is_internal(it.key().as_bytes()) || is_counted(&it))));
     Ok(refusal.map(PartVote::Refused))
 }
 

@@ -67,12 +67,18 @@ pub fn count_next_layout<S: State>(state: &mut S) -> Result<bool, HostError> {
     Ok(state.resident().quotas.first_uncounted_next().is_none())
 }
 
-/// Returns a refusal if the combined writes exceed a quota, or add data under the space alarm.
+/// Returns a refusal if the combined writes exceed a quota or the owner's rate of changes, or add
+/// data under the space alarm.
 pub fn check<'a, S: State>(
     state: &S,
     context: &Context,
     writes: impl Iterator<Item = &'a WriteOp> + Clone,
 ) -> Result<Option<Refusal>, HostError> {
+    if let Some(refusal) = state.resident().change_log.check_rate(context.owner, context.time)
+        && writes.clone().next().is_some()
+    {
+        return Ok(Some(refusal));
+    }
     if lacks_space(state, writes.clone())? {
         return Ok(Some(Refusal::DiskFull));
     }

@@ -45,7 +45,8 @@ pub fn set<S: State>(
     }
     let timer = Timer { parameters: parameters(state, functions, &new.call)?, ..timer };
     let writes = [timer.to_write()];
-    if let Some(refusal) = check_share(state, context.owner, writes.iter())? {
+    let too_fast = state.resident().change_log.check_rate(context.owner, context.time);
+    if let Some(refusal) = too_fast.or(check_share(state, context.owner, writes.iter())?) {
         return Ok(refusal.into());
     }
     commit(state, context, writes, Outcome::TimerSet { due: timer.due }.into())
@@ -209,7 +210,7 @@ pub(super) fn commit<S: State>(
     effect: Effect,
 ) -> Result<Effect, HostError> {
     let Effect::Reply { outcome, called } = effect else { return Ok(effect) };
-    let mut writer = Writer::begin(state);
+    let mut writer = Writer::begin(state).owned_by(context.owner);
     for write in writes {
         writer.write(&write)?;
     }

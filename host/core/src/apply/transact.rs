@@ -13,9 +13,9 @@ use crate::apply::writer::{Writer, operate};
 use crate::apply::{guard, quotas, reads};
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
-use crate::entry::Outcome;
+use crate::entry::{Entry, Outcome};
 use crate::ids::{Caller, LayoutId, LeaseId, Owner, Timestamp};
-use crate::key::Key;
+use crate::key::{Key, Pattern};
 use crate::limits::{
     CHANGE_OVERHEAD_BYTES, CHANGE_SET_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, RESULTS_BYTES_MAX,
 };
@@ -74,6 +74,35 @@ pub fn run<S: State>(
         Outcome::encode_committed(revision, time, succeeded, &results)
     });
     Ok(Effect::Done { outcome, called: None })
+}
+
+/// Checks that a tenant may write every key of its own leases that a transaction revokes.
+pub fn check_revocable<S: State>(
+    state: &S,
+    entry: &Entry,
+    transact: &Transact,
+) -> Result<(), Refusal> {
+    let Some(tenant) = &entry.tenant else { return Ok(()) };
+    let leases = &state.resident().leases;
+    let mut seen = BTreeSet::new();
+    let mut count = 0;
+    for operation in transact.operations() {
+        let Operation::Revoke(lease) = *operation else { continue };
+        if leases.get(lease).is_none_or(|it| it.owner != tenant.owner) || !seen.insert(lease) {
+            continue;
+        }
+        for key in leases.keys(lease).map(Pattern::of_key) {
+            if !tenant.write.iter().any(|keys| keys.includes(&key)) {
+                return Err(Refusal::LeaseKeyDenied { lease });
+            }
+            count += 1;
+        }
+        // Each of the two branches may revoke a full lease.
+        if count > 2 * LEASE_KEYS_MAX {
+            return Err(Refusal::RevokesTooMany);
+        }
+    }
+    Ok(())
 }
 
 /// Validates a transaction's use of leases. Each referenced lease must belong to this shard and

@@ -25,7 +25,7 @@ pub struct Writer<'a, S: State> {
     now: Timestamp,
     /// The commit time of the changes.
     committed: Timestamp,
-    /// The owner of the leases that are granted.
+    /// The owner of the changes, and of the leases that are granted.
     owner: Owner,
     digest: DigestBuilder,
     changed: bool,
@@ -56,7 +56,7 @@ impl<'a, S: State> Writer<'a, S> {
         }
     }
 
-    /// Makes `owner` the owner of newly granted leases.
+    /// Makes `owner` the owner of the changes and of newly granted leases.
     pub fn owned_by(self, owner: Owner) -> Self {
         Self { owner, ..self }
     }
@@ -101,7 +101,7 @@ impl<'a, S: State> Writer<'a, S> {
         match changes.into_kept() {
             Some(changes) => {
                 let set = ChangeSet { shard, revision, time, cause: cause(), changes };
-                change_log.record(&set, now);
+                change_log.record(&set, self.owner, now);
                 self.state.log_changes(set);
             }
             None => change_log.begin_after(revision, now),

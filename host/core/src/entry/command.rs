@@ -3,7 +3,9 @@
 //! These types are serialized. Their field order and variant numbers are frozen by
 //! `tests/golden`, so add new variants at the end.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -175,6 +177,9 @@ pub enum Command {
     Reshard(LayoutChange, Box<ReshardStep>),
     /// Discards the change log. Proposed when the only complete replica has lost part of it.
     DiscardChanges,
+    /// Sets the budgets by which the change log meters tenants, in units per second. Proposed by
+    /// the leader, according to the access list.
+    MeterChanges(BTreeMap<Owner, NonZeroU32>),
 }
 
 impl Entry {
@@ -204,7 +209,7 @@ impl Command {
             Command::StartJob(_) | Command::CancelJob { .. } | Command::AdvanceJob(_) => true,
             Command::LimitFuel { .. } => true,
             Command::FireTimer(_) | Command::Reserve(_) | Command::SpaceAlarm(_) => false,
-            Command::Reshard(..) | Command::DiscardChanges => false,
+            Command::Reshard(..) | Command::DiscardChanges | Command::MeterChanges(_) => false,
         }
     }
 
@@ -224,7 +229,16 @@ impl Command {
         use Command::{Decide, Finish, Forget, Noop, OpenSession, Resume, Tick, Verify};
         matches!(self, OpenSession | Tick | Noop | Verify | Resume { .. })
             || matches!(self, Decide(_) | Finish(_) | Forget(_) | Command::SpaceAlarm(_))
-            || matches!(self, Command::Reshard(..) | Command::DiscardChanges)
+            || matches!(
+                self,
+                Command::Reshard(..) | Command::DiscardChanges | Command::MeterChanges(_)
+            )
+    }
+
+    /// True if apply checks the command against the keys that its tenant may access.
+    pub fn needs_key_permissions(&self) -> bool {
+        let revokes = |operation: &Operation| matches!(operation, Operation::Revoke(_));
+        self.deploys() || matches!(self, Command::Transact(it) if it.operations().any(revokes))
     }
 
     /// True if the command assigns a component to an alias.
@@ -280,6 +294,7 @@ impl fmt::Display for Command {
             Command::Noop => "a no-op",
             Command::SpaceAlarm(_) => "raise or clear the space alarm",
             Command::Reshard(..) => "a step of a reshard",
+            Command::MeterChanges(_) => "set the budgets of the change log",
             Command::DiscardChanges => "discard the change log",
             Command::Conclude(_) => "conclude a request that had no effect",
             Command::Forget(_) => "discard finished cross-shard transactions",

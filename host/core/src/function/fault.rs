@@ -14,6 +14,7 @@ use crate::limits::{
     VALS_BYTES_MAX,
 };
 use crate::placement::TABLE_PREFIX;
+use crate::placement::{TABLE_PREFIX, table_name};
 
 /// The prefix of a call's final log line when it gives the cause of a fault. The host adds such a
 /// line for faults that it can explain. A guest can also log such a line before trapping, as the
@@ -139,6 +140,11 @@ impl fmt::Display for GuestFault {
             Self::ReadOnly => write!(f, "made a write, but is declared read-only"),
             Self::Timer => write!(f, "cannot set a timer or TTL"),
             Self::Trap => write!(f, "trapped"),
+            Self::OutOfScope { keys } if let Some(table) = table_name(keys.begin()) => write!(
+                f,
+                "accessed table {table}, outside its key scope: add {TABLE_PREFIX}{table}/* with \
+                 `aspen auth scope`"
+            ),
             Self::OutOfScope { keys } => {
                 write!(f, "accessed {keys}, outside its key scope: see `aspen auth scope --help`")
             }

@@ -58,6 +58,12 @@ pub fn is_table_key(key: &[u8]) -> bool {
     key.starts_with(TABLE_PREFIX.as_bytes())
 }
 
+/// Returns the name of the table that a key or a prefix belongs to.
+pub fn table_name(key: &[u8]) -> Option<&str> {
+    let name = &split_table_key(key)?.0[TABLE_PREFIX.len()..];
+    str::from_utf8(name).ok().filter(|_| name.iter().all(u8::is_ascii_graphic))
+}
+
 /// Returns true for a copy of a table's descriptor.
 pub fn is_descriptor_key(key: &[u8]) -> bool {
     split_table_key(key).is_some_and(|(_, rest)| rest.starts_with(DESCRIPTOR.as_bytes()))

@@ -10,16 +10,23 @@
 //! age or size limit. Retention depends only on the Raft log, so replicas agree on the horizon:
 //! every replica returns the same changes or reports that they were discarded. This metadata is
 //! held in memory; the storage layer holds the change sets.
+//!
+//! The changes of tenants with a budget are *metered*. They do not count toward the size limit, so
+//! a burst cannot evict anyone's history. Instead, a leaky bucket for each tenant limits their rate
+//! (ITU-T I.371, annex A), and a larger limit bounds their disk space.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 
 use crate::change::ChangeSet;
-use crate::ids::{Revision, Timestamp};
+use crate::ids::{Owner, Revision, Timestamp};
 use crate::limits::{
     CHANGE_LOG_BYTES_DEFAULT, CHANGE_LOG_HOLD_BYTES_MAX, CHANGE_LOG_MS_DEFAULT, CHANGE_LOG_PARTS,
+    METERED_CHANGES_FACTOR, METERED_UNIT_BYTES, SHARE_DIVISOR,
 };
+use crate::refusal::Refusal;
 
 /// Retention limits. Changes are kept until either limit is exceeded; a limit of 0 disables the
 /// change log.
@@ -28,7 +35,8 @@ pub struct Retention {
     /// Maximum age of a change, in milliseconds of entry time.
     pub ms: u64,
     /// Maximum size in bytes, counting keys, old and new values, and
-    /// [`crate::limits::CHANGE_OVERHEAD_BYTES`] per change.
+    /// [`crate::limits::CHANGE_OVERHEAD_BYTES`] per change. Tenants with a budget may add
+    /// [`METERED_CHANGES_FACTOR`] times as much.
     pub bytes: u64,
 }
 
@@ -43,6 +51,9 @@ pub struct ChangeLog {
     parts: VecDeque<Part>,
     /// The total size of all parts in bytes.
     bytes: u64,
+    /// The share of `bytes` that is metered.
+    metered_bytes: u64,
+    buckets: BTreeMap<Owner, Bucket>,
     /// See [`ChangeLogStatus::hold`].
     hold: Option<Revision>,
     #[serde(skip)]
@@ -59,6 +70,17 @@ struct Part {
     /// The entry time at which this part's last change set was recorded.
     ended: Timestamp,
     bytes: u64,
+    metered_bytes: u64,
+}
+
+/// The rate limit on one tenant's changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Bucket {
+    /// In units per second.
+    budget: NonZeroU32,
+    /// The bytes that had not drained at entry time `updated`.
+    level: u64,
+    updated: Timestamp,
 }
 
 /// The current extent of a change log.
@@ -69,7 +91,7 @@ pub struct ChangeLogStatus {
     pub horizon: Revision,
     /// Entry time of the horizon: all later changes are kept.
     pub horizon_time: Timestamp,
-    /// The number of bytes counted against the retention limit.
+    /// The size of the retained changes, as [`Retention::bytes`] counts it.
     pub bytes: u64,
     /// The revision after which a reshard has yet to copy the changes. They are kept regardless of
     /// the retention, up to [`CHANGE_LOG_HOLD_BYTES_MAX`].
@@ -89,6 +111,13 @@ impl Retention {
     /// Returns true if changes are kept at all.
     pub fn is_on(self) -> bool {
         self.ms > 0 && self.bytes > 0
+    }
+}
+
+impl Bucket {
+    fn level(&self, now: Timestamp) -> u64 {
+        let per_second = u64::from(self.budget.get()) * METERED_UNIT_BYTES;
+        self.level.saturating_sub(now.since(self.updated).saturating_mul(per_second) / 1_000)
     }
 }
 
@@ -136,10 +165,52 @@ impl ChangeLog {
         }
     }
 
-    /// Records a change set at entry time `now`, discarding the oldest change sets if the retention
-    /// limit is exceeded.
-    pub fn record(&mut self, set: &ChangeSet, now: Timestamp) {
+    /// Returns the tenants whose changes are metered, with their budgets.
+    pub fn budgets(&self) -> BTreeMap<Owner, NonZeroU32> {
+        self.buckets.iter().map(|(owner, bucket)| (*owner, bucket.budget)).collect()
+    }
+
+    /// Replaces the budgets at entry time `now`.
+    pub(crate) fn set_budgets(&mut self, budgets: &BTreeMap<Owner, NonZeroU32>, now: Timestamp) {
+        let bucket = |(owner, budget): (&Owner, &NonZeroU32)| {
+            let level = self.buckets.get(owner).map_or(0, |bucket| bucket.level(now));
+            (*owner, Bucket { budget: *budget, level, updated: now })
+        };
+        self.buckets = budgets.iter().map(bucket).collect();
+        self.is_changed = true;
+    }
+
+    /// Returns `owner` if its changes are metered, and otherwise the administrators.
+    pub(crate) fn payer(&self, owner: Owner) -> Owner {
+        if self.buckets.contains_key(&owner) { owner } else { Owner::ADMIN }
+    }
+
+    /// Returns a refusal if `owner` is ahead of its rate by more than its share.
+    pub(crate) fn check_rate(&self, owner: Owner, now: Timestamp) -> Option<Refusal> {
+        let bucket = self.buckets.get(&owner).filter(|_| self.retention.is_on())?;
+        let share = self.metered_max() / SHARE_DIVISOR as u64;
+        (bucket.level(now) > share).then_some(Refusal::ChangeRate { budget: bucket.budget.get() })
+    }
+
+    fn metered_max(&self) -> u64 {
+        self.retention.bytes.saturating_mul(METERED_CHANGES_FACTOR)
+    }
+
+    /// Returns the number of bytes by which the size limits are exceeded.
+    fn excess(&self) -> u64 {
+        (self.bytes - self.metered_bytes).saturating_sub(self.retention.bytes)
+            + self.metered_bytes.saturating_sub(self.metered_max())
+    }
+
+    /// Records a change set that `owner` caused at entry time `now`, discarding the oldest change
+    /// sets if the retention limit is exceeded.
+    pub fn record(&mut self, set: &ChangeSet, owner: Owner, now: Timestamp) {
         let bytes = set.bytes() as u64;
+        let mut metered_bytes = 0;
+        if let Some(bucket) = self.buckets.get_mut(&owner) {
+            *bucket = Bucket { level: bucket.level(now) + bytes, updated: now, ..*bucket };
+            metered_bytes = bytes;
+        }
         let Retention { mut ms, bytes: mut bytes_max } = self.retention;
         // A hold outlasts the retention, whose parts would be too many.
         if self.hold.is_some() {
@@ -147,22 +218,26 @@ impl ChangeLog {
             bytes_max = bytes_max.max(CHANGE_LOG_BYTES_DEFAULT);
         }
         let has_capacity = |part: &&mut Part| {
-            part.bytes + bytes <= bytes_max / CHANGE_LOG_PARTS
+            let metered = part.metered_bytes + metered_bytes;
+            part.bytes + bytes - metered + metered / METERED_CHANGES_FACTOR
+                <= bytes_max / CHANGE_LOG_PARTS
                 && now.since(part.started) <= ms / CHANGE_LOG_PARTS
         };
         match self.parts.back_mut().filter(has_capacity) {
             Some(part) => {
                 (part.last, part.ended) = (set.revision, now);
                 part.bytes += bytes;
+                part.metered_bytes += metered_bytes;
             }
             None => {
                 let last = set.revision;
                 let started = now;
                 let ended = now;
-                self.parts.push_back(Part { last, started, ended, bytes });
+                self.parts.push_back(Part { last, started, ended, bytes, metered_bytes });
             }
         }
         self.bytes += bytes;
+        self.metered_bytes += metered_bytes;
         self.is_changed = true;
         self.compact(now);
     }
@@ -171,6 +246,7 @@ impl ChangeLog {
     pub fn begin_after(&mut self, revision: Revision, now: Timestamp) {
         self.parts.clear();
         self.bytes = 0;
+        self.metered_bytes = 0;
         (self.horizon, self.horizon_time) = (revision, now);
         self.is_changed = true;
     }
@@ -180,6 +256,7 @@ impl ChangeLog {
     pub fn discard_through(&mut self, revision: Revision, time: Timestamp) {
         while let Some(part) = self.parts.pop_front_if(|part| part.last <= revision) {
             self.bytes -= part.bytes;
+            self.metered_bytes -= part.metered_bytes;
         }
         self.horizon = self.horizon.max(revision);
         self.horizon_time = self.horizon_time.max(time);
@@ -200,14 +277,15 @@ impl ChangeLog {
     /// Enforces retention at entry time `now`. The newest part may exceed the size limit, so a
     /// large change set can be kept for the full retention period.
     pub fn compact(&mut self, now: Timestamp) {
-        let Retention { ms, bytes } = self.retention;
+        let ms = self.retention.ms;
         while let Some(oldest) = self.parts.front().copied()
             && (self.hold.is_none_or(|held| oldest.last <= held)
-                || self.bytes > bytes.saturating_add(CHANGE_LOG_HOLD_BYTES_MAX))
-            && (now.since(oldest.ended) > ms || (self.bytes > bytes && self.parts.len() > 1))
+                || self.excess() > CHANGE_LOG_HOLD_BYTES_MAX)
+            && (now.since(oldest.ended) > ms || (self.excess() > 0 && self.parts.len() > 1))
         {
             self.parts.pop_front();
             self.bytes -= oldest.bytes;
+            self.metered_bytes -= oldest.metered_bytes;
             (self.horizon, self.horizon_time) = (oldest.last, oldest.ended);
             self.is_changed = true;
         }
@@ -261,7 +339,7 @@ mod tests {
     fn change_log_evicts_the_oldest_changes_at_its_size_limit() {
         let mut log = log(u64::MAX, 1 << 20);
         for revision in 1..=3000 {
-            log.record(&set(revision, revision), Timestamp::new(revision));
+            log.record(&set(revision, revision), Owner::ADMIN, Timestamp::new(revision));
             let status = log.status();
             assert!(status.bytes <= 1 << 20);
             assert!(revision < 900 || status.bytes > (1 << 20) * 9 / 10, "{status:?}");
@@ -276,7 +354,7 @@ mod tests {
     fn change_log_expires_by_age_even_when_idle() {
         let mut log = log(1000, u64::MAX);
         for revision in 1..=5000 {
-            log.record(&set(revision, revision), Timestamp::new(revision));
+            log.record(&set(revision, revision), Owner::ADMIN, Timestamp::new(revision));
         }
         assert!((3990..=4000).contains(&log.horizon().get()), "{:?}", log.horizon());
         log.compact(Timestamp::new(6001));
@@ -293,9 +371,23 @@ mod tests {
         let limit = CHANGE_LOG_HOLD_BYTES_MAX + (1 << 20);
         for revision in 1..2 * limit / bytes {
             large.revision = Revision::new(revision);
-            log.record(&large, Timestamp::default());
+            log.record(&large, Owner::ADMIN, Timestamp::default());
             assert!(log.status().bytes <= limit);
             assert_eq!(log.horizon() == Revision::default(), revision * bytes <= limit);
+        }
+    }
+
+    #[test]
+    fn metered_changes_have_their_own_size_limit() {
+        let mut log = log(u64::MAX, 1 << 16);
+        let tenant = Owner::new(7);
+        log.set_budgets(&[(tenant, NonZeroU32::MAX)].into(), Timestamp::default());
+        let limit = METERED_CHANGES_FACTOR << 16;
+        for revision in 1..=3000 {
+            let set = set(revision, 0);
+            log.record(&set, tenant, Timestamp::default());
+            assert!(log.status().bytes <= limit);
+            assert_eq!(log.horizon().get() == 0, revision * set.bytes() as u64 <= limit);
         }
     }
 
@@ -308,7 +400,7 @@ mod tests {
         assert!(!log.is_on());
         log.retain(on, Revision::new(9), Timestamp::new(9));
         assert_eq!((log.is_on(), log.horizon()), (true, Revision::new(9)));
-        log.record(&set(10, 10), Timestamp::new(10));
+        log.record(&set(10, 10), Owner::ADMIN, Timestamp::new(10));
         log.retain(Retention { ms: 5, ..on }, Revision::new(10), Timestamp::new(10));
         assert_eq!(
             log.horizon(),

@@ -8,9 +8,10 @@ use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, LeaseId, Owner, RequestId, SessionId, ShardId, Timestamp,
     TxnId,
 };
+use aspen_core::key::Pattern;
 use aspen_core::limits::*;
 use aspen_core::refusal::{Refusal, Resource};
-use aspen_core::state::{RequestStatus, Sessions, State};
+use aspen_core::state::{RequestStatus, Retention, Sessions, State};
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};
 use aspen_core::two_phase::{Branch, Finish, Prepare};
 use aspen_core::view::Components;
@@ -25,7 +26,8 @@ fn owner(principal: &str) -> Owner {
 
 /// Sets the principal for subsequent entries; "admin" is an administrator.
 fn act<'a>(shard: &'a mut Shard, principal: &str) -> &'a mut Shard {
-    shard.tenant = (principal != "admin").then(|| owner(principal).into());
+    let write = vec![Pattern::all()];
+    shard.tenant = (principal != "admin").then(|| Tenant { write, ..owner(principal).into() });
     shard
 }
 
@@ -228,4 +230,39 @@ fn rollback_does_not_inherit_the_key_scope_of_a_canary() {
     act(shard, "eve").run(Command::Canary { name: name("app"), canary, source: None });
     act(shard, "admin").run(Command::Point { name: name("app"), component, source: None });
     assert_eq!(shard.model.alias(&name("app")).unwrap().unwrap().current().owner(), owner("ada"));
+}
+
+#[test]
+fn tenant_with_a_budget_is_refused_before_it_evicts_any_history() {
+    let shard = &mut Shard::new();
+    shard.entry(None, Command::Retain(Retention { ms: 3_600_000, bytes: 1 << 16 }));
+    shard.entry(None, Command::MeterChanges([(owner("eve"), 10.try_into().unwrap())].into()));
+    let large = |name: &str, expiry| {
+        let value = value_of(&"x".repeat(10_000));
+        vec![Operation::from(WriteOp::Set { key: key(name), value, expiry })]
+    };
+    let lease = grant(act(shard, "eve"));
+    let too_fast = Outcome::Refused(Refusal::ChangeRate { budget: 10 });
+    let fill =
+        |number: &u32| operate(shard, large(&number.to_string(), Expiry::After(5))) != too_fast;
+    assert_eq!((0..99).take_while(fill).count(), 26, "four times the size limit");
+
+    assert_eq!(shard.call("append"), too_fast);
+    let txn = TxnId { started: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce: 1 };
+    let part = Transact { then: large("a", Expiry::Never), ..Transact::default() };
+    assert_eq!(shard.entry(None, Command::Prepare(Prepare::of(txn, owner("eve"), part))), too_fast);
+    assert_ne!(operate(shard, vec![Operation::KeepAlive(lease)]), too_fast);
+
+    // The old values of expired keys are the tenant's too, whoever sends the next entry.
+    shard.clock += 10;
+    assert_ne!(operate(act(shard, "ada"), large("a", Expiry::Never)), too_fast);
+    for (seconds, is_refused) in [(20, true), (10, false)] {
+        shard.clock += seconds * 1_000;
+        assert_eq!(operate(act(shard, "eve"), large("b", Expiry::Never)) == too_fast, is_refused);
+    }
+    assert_eq!(shard.model.resident().change_log.horizon().get(), 0);
+
+    shard.entry(None, Command::DiscardChanges);
+    let log = shard.model.resident().change_log.status();
+    assert_eq!((log.horizon.get(), log.bytes), (shard.revision(), 0));
 }

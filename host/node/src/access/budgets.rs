@@ -9,14 +9,17 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use aspen_core::apply::resolve;
 use aspen_core::entry::Command;
 use aspen_core::function::Call;
+use aspen_core::ids::{Caller, Fuel, ShardId};
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::transaction::{Operation, Read};
 use aspen_protocol::request::SetBudget;
-use aspen_protocol::{BudgetUsage, ErrorReply, Request};
+use aspen_protocol::{BudgetUsage, ErrorReply, Request, cost};
 
 use crate::access::control::AccessControl;
+use crate::access::grants::peer;
 use crate::access::usage::Meter;
 use crate::limits::BUDGETS_MAX;
 use crate::replication::system;
@@ -25,13 +28,50 @@ use crate::replication::system;
 pub const BUDGETS_KEY: &str = "budgets";
 
 /// Returns the meters of the prefixes that a request is charged to.
-pub fn of_request(access: &AccessControl, request: &Request) -> Vec<Arc<Meter>> {
-    access.budgets.meters(|prefix| touches_prefix(request, prefix))
+pub async fn of_request(access: &AccessControl, request: &Request) -> Vec<Arc<Meter>> {
+    match request.shard().zip(request.call()).filter(|_| !access.budgets.is_empty()) {
+        Some((shard, call)) => Box::pin(of_call(access, shard, call)).await,
+        None => access.budgets.meters(|prefix| touches_prefix(request, prefix)),
+    }
 }
 
-/// Returns the meters of the prefixes that a call is charged to.
-pub fn of_call(access: &AccessControl, call: &Call) -> Vec<Arc<Meter>> {
-    access.budgets.meters(|prefix| is_charged_to(call, prefix))
+/// Returns the meters of the prefixes that a call on `shard` is charged to.
+pub async fn of_call(access: &AccessControl, shard: ShardId, call: &Call) -> Vec<Arc<Meter>> {
+    let mut default = None;
+    if call.scope.keys.is_none() && !access.budgets.is_empty() {
+        default = default_scope(access, shard, call).await;
+    }
+    let scope = call.scope.keys.as_deref().or(default.as_deref());
+    access.budgets.meters(|prefix| is_charged_to(&call.key, scope, prefix))
+}
+
+/// Charges the caller and the prefixes for the fuel of a run that no response reports.
+pub async fn charge_run(
+    access: &AccessControl,
+    caller: Caller,
+    shard: ShardId,
+    call: &Call,
+    fuel: Fuel,
+) {
+    let Some(client) = access.grants.find(peer(caller)) else { return };
+    let units = cost::of_fuel(Some(fuel));
+    client.account.meter.charge(units);
+    of_call(access, shard, call).await.iter().for_each(|meter| meter.charge(units));
+}
+
+/// Returns the keys of the tenant that deployed a call's component. If the local replica cannot
+/// resolve the alias, the call fails anyway.
+async fn default_scope(
+    access: &AccessControl,
+    shard: ShardId,
+    call: &Call,
+) -> Option<Vec<Pattern>> {
+    let replica = access.node.replica(shard)?;
+    let component = call.component.clone();
+    let key = call.key.clone();
+    let found =
+        replica.reader.fetch(move |view, _| resolve(view, &component, &key)).await.ok()??;
+    found.deployer(call).map(|tenant| [&tenant.read[..], &tenant.write].concat())
 }
 
 /// Deducts `units` from either all of the meters or none.
@@ -78,9 +118,9 @@ pub async fn reload(access: &AccessControl) {
 /// Returns true if a call is charged to a prefix. A caller can choose any routing key without
 /// needing permission for it, so the call's key scope, if it has one, takes precedence over the
 /// routing key.
-fn is_charged_to(call: &Call, prefix: &Pattern) -> bool {
-    let has_key = call.key.as_bytes().starts_with(prefix.begin());
-    call.scope.keys.as_ref().map_or(has_key, |scope| {
+fn is_charged_to(key: &Key, scope: Option<&[Pattern]>, prefix: &Pattern) -> bool {
+    let has_key = key.as_bytes().starts_with(prefix.begin());
+    scope.map_or(has_key, |scope| {
         scope.iter().any(|keys| prefix.includes(keys) || has_key && keys.includes(prefix))
     })
 }
@@ -109,18 +149,12 @@ fn touches_prefix(request: &Request, prefix: &Pattern) -> bool {
         | Request::CrossShard { transact, .. } => {
             transact.reads.iter().any(reads) || transact.operations().any(touches)
         }
-        Request::Write { command: Command::Call(call), .. }
-        | Request::CrossShardCall { call, .. } => is_charged_to(call, prefix),
-        Request::Query(query)
-        | Request::QueryHistorical { query, .. }
-        | Request::Subscribe { query, .. } => is_charged_to(&query.call, prefix),
         _ => false,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use aspen_core::ids::ShardId;
     use aspen_core::transaction::Transact;
 
     use super::*;

@@ -100,6 +100,13 @@ impl Grants {
         held.list.principals.iter().filter_map(counts).collect()
     }
 
+    /// Returns the budgets of the tenants that have one.
+    pub fn tenant_budgets(&self) -> BTreeMap<Owner, NonZeroU32> {
+        let held = self.held.borrow();
+        let tenants = held.by_key.values().filter(|client| !client.owner.is_admin());
+        tenants.filter_map(|client| Some((client.owner, client.account.meter.budget?))).collect()
+    }
+
     /// Reads the list.
     pub fn read<T>(&self, read: impl FnOnce(&AccessList) -> T) -> T {
         read(&self.held.borrow().list)
@@ -190,6 +197,6 @@ fn account_of(principal: &Principal, before: &BTreeMap<PeerId, Arc<KnownClient>>
     kept.unwrap_or_else(|| Arc::new(Account::new(budget)))
 }
 
-fn peer(key: Caller) -> PeerId {
+pub fn peer(key: Caller) -> PeerId {
     PeerId::from_bytes(*key.as_bytes())
 }

@@ -78,7 +78,7 @@ impl<'a> Sender<'a> {
     /// Returns the tenant to record in the entry for `command`.
     pub fn tenant(&self, command: &Command) -> Option<Tenant> {
         let owner = Some(self.owner()).filter(|owner| !owner.is_admin())?;
-        Some(if command.deploys() { self.grant.deployer(owner) } else { owner.into() })
+        Some(if command.needs_key_permissions() { self.grant.tenant(owner) } else { owner.into() })
     }
 
     pub fn requester(&self, request: RequestId) -> Requester {

@@ -272,6 +272,11 @@ impl Budgets {
         *copy = (epoch, budgets.into_iter().map(with_meter).collect());
     }
 
+    /// True if no prefix has a budget.
+    pub fn is_empty(&self) -> bool {
+        self.0.read().1.is_empty()
+    }
+
     /// Returns the meters of the prefixes for which `is_wanted` returns true.
     pub fn meters(&self, is_wanted: impl Fn(&Pattern) -> bool) -> Vec<Arc<Meter>> {
         let copy = self.0.read();

@@ -19,19 +19,19 @@ use aspen_core::cross_shard::{
 };
 use aspen_core::entry::{Command, Entry, EntryBatch, Outcome};
 use aspen_core::function::{Call, CallEnd, CallResult};
-use aspen_core::ids::{LayoutId, Owner, RequestId, ShardId, TxnId};
+use aspen_core::ids::{Fuel, LayoutId, Owner, RequestId, ShardId, TxnId};
 use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Header, Timer, TimerRun};
 use aspen_core::transaction::Read;
 use aspen_core::two_phase::Requester;
-use aspen_protocol::{Consistency, ErrorReply, request};
+use aspen_protocol::{Consistency, ErrorReply, cost, request};
 use aspen_store::CallRun;
 use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
-use crate::access::Sender;
+use crate::access::{Sender, budgets};
 use crate::functions::group_commit::submit;
 use crate::functions::group_queues::Pending;
 use crate::functions::runner::FunctionRunner;
@@ -306,6 +306,15 @@ impl<'a> Requests<'a> {
             let verdict;
             (pending, verdict) =
                 submit(self.runner, (self.replica.id, self.owner, self.layout), pending).await?;
+            if pending.discarded_fuel >= cost::UNIT_FUEL
+                && let Some((call, _)) = pending.call.as_deref()
+            {
+                let fuel = Fuel::new(std::mem::take(&mut pending.discarded_fuel));
+                let access = &self.runner.access;
+                let caller = call.requester.caller;
+                Box::pin(budgets::charge_run(access, caller, self.replica.id, &call.call, fuel))
+                    .await;
+            }
             match verdict? {
                 CoordinatorReply::Outcome(outcome) => {
                     self.record(&pending);

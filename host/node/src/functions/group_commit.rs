@@ -320,6 +320,7 @@ impl Sequencer {
                 break;
             }
             self.time = self.time.max(current.newest);
+            pending.discarded_fuel += run.result.fuel.get();
             *run =
                 reads.run(call, GroupView::new(reads, &mut self.cache, &self.group), self.time)?;
             let took = cost_of(call, run);

@@ -65,6 +65,8 @@ pub struct Pending {
     pub was_aborted: bool,
     /// The time of its further runs that has not been charged to its principal.
     pub uncharged: Duration,
+    /// The fuel of discarded runs that budgets have not been charged for.
+    pub discarded_fuel: u64,
     pub contention: Contention,
 }
 
@@ -81,6 +83,7 @@ impl GroupQueues {
             priority: None,
             was_aborted: false,
             uncharged: Duration::ZERO,
+            discarded_fuel: 0,
             contention,
         }
     }

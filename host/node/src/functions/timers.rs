@@ -270,7 +270,8 @@ async fn fire(
             let principal = author.as_ref().and_then(|author| author.principal.get());
             call.scope = access::scope_of(&runner.access, principal, call);
             owner = author.as_ref().map_or(Owner::ADMIN, |author| author.owner);
-            payers = Payers { author, prefixes: budgets::of_call(&runner.access, call) };
+            let prefixes = budgets::of_call(&runner.access, replica.id, call).await;
+            payers = Payers { author, prefixes };
             if !payers.meters().all(Meter::has_units) {
                 break;
             }

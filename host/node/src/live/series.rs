@@ -137,7 +137,7 @@ impl Deployment {
         }
         let replica = local_leader(node, *shard)?;
         if !replica.reader.status().change_log.retention.is_on() {
-            return Err(ErrorReply::Compacted { horizon: None });
+            return Err(ErrorReply::Compacted { shard: *shard, horizon: None });
         }
         let component = component.clone();
         let found = replica.reader.fetch(move |view, header| {

@@ -383,6 +383,7 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     let weak = || Arc::downgrade(node);
     tasks.spawn(placement::follow(weak()));
     tasks.spawn(access::follow(weak(), Arc::downgrade(access)));
+    tasks.spawn(access::replicate_budgets(Arc::downgrade(access)));
     tasks.spawn(audit::flush_denials(Arc::downgrade(access), access.audit_queue.clone()));
     tasks.spawn(placement::reconcile(weak()));
     tasks.spawn(crate::reshard::run(weak()));

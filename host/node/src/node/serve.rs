@@ -252,7 +252,7 @@ impl<'a> Batch<'a> {
             if self.sender.claim.is_some() {
                 grant.write_or_call_any().map_err(|needs| ErrorReply::Denied { needs })?;
             }
-            prefixes = budgets::of_request(access, request);
+            prefixes = budgets::of_request(access, request).await;
             // The first request in a batch is not refunded. Deferrals return immediately, so a full
             // refund would let a client send batches at an unlimited rate.
             let refund = |_: &ErrorReply| {

@@ -78,11 +78,11 @@ pub async fn changes(
         // A reshard records changes even without a retention, but only for its own copy.
         let log = replica.reader.status().change_log;
         if !log.retention.is_on() {
-            return Err(compacted(log));
+            return Err(compacted(replica.id, log));
         }
         let page = match page(&replica, after, &request).await {
             // The oldest change sets were compacted in the meantime.
-            Err(ErrorReply::Compacted { horizon: Some(horizon) })
+            Err(ErrorReply::Compacted { horizon: Some((horizon, _)), .. })
                 if request.from == ChangesFrom::Start =>
             {
                 after = horizon;
@@ -188,7 +188,7 @@ async fn begin(replica: &Replica, request: &ChangesRequest) -> Result<Revision, 
         }
         ChangesFrom::Time(time) => {
             let found = replica.reader.offload(move |reader| reader.revision_at(time)).await;
-            found.map_err(failed)?.map_err(compacted)?
+            found.map_err(failed)?.map_err(|log| compacted(replica.id, log))?
         }
     };
     if after > revision() {
@@ -229,7 +229,7 @@ async fn page(
         true
     };
     let found = replica.reader.fold_changes(after, (vec![], None), take).await.map_err(failed)?;
-    let ((sets, next_layout), found) = found.map_err(compacted)?;
+    let ((sets, next_layout), found) = found.map_err(|log| compacted(replica.id, log))?;
     // The replica may have failed while the client was waiting.
     replica.unless_failed(Ok(()))?;
     let through = next_layout.map_or(found.through, |next| next.revision);
@@ -237,8 +237,9 @@ async fn page(
     Ok(ChangesPage { sets, after, through, more, next_layout })
 }
 
-pub fn compacted(log: ChangeLogStatus) -> ErrorReply {
-    ErrorReply::Compacted { horizon: log.retention.is_on().then_some(log.horizon) }
+pub fn compacted(shard: ShardId, log: ChangeLogStatus) -> ErrorReply {
+    let horizon = log.retention.is_on().then_some((log.horizon, log.horizon_time));
+    ErrorReply::Compacted { shard, horizon }
 }
 
 /// Returns the part of a change set that the client asked for, if there is one.

@@ -88,7 +88,7 @@ pub async fn undo(
     let pinned = Runtime::spawn_blocking(move || reader.pin_historical(&is_wanted, at)).await;
     let pinned = pinned
         .map_err(|_| ErrorReply::Failed { reason: "panic during a historical read".into() })?;
-    pinned.map_err(failed)?.map_err(refuse)
+    pinned.map_err(failed)?.map_err(|refusal| refuse(replica.id, refusal))
 }
 
 /// Waits until all changes to `range` up to `time` are applied.
@@ -115,9 +115,9 @@ pub async fn wait_until_applied(
     wait_for_writers(node, replica, range).await
 }
 
-fn refuse(refusal: HistoryRefusal) -> ErrorReply {
+fn refuse(shard: ShardId, refusal: HistoryRefusal) -> ErrorReply {
     let reason = match refusal {
-        HistoryRefusal::Compacted(log) => return compacted(log),
+        HistoryRefusal::Compacted(log) => return compacted(shard, log),
         HistoryRefusal::TooManyChanges => {
             let mib = UNDO_BYTES_MAX >> 20;
             format!(

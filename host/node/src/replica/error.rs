@@ -61,7 +61,7 @@ impl From<ReplicaError> for ErrorReply {
             ReplicaError::TooOld { max_age_ms } => {
                 let reason = format!(
                     "this replica is stale by more than {max_age_ms} ms and cannot reach a leader; \
-                     retry later, or use `--stale any` if this is a get or scan"
+                     retry later, or allow any staleness if this is a get or scan"
                 );
                 ErrorReply::Unavailable { reason }
             }

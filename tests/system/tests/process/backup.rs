@@ -405,7 +405,7 @@ fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
 
     let make = ["backup", path(&backup)];
     let (_, errors) = interrupt(aspen(&node.dir).args(make), || backup.join("begun.json").exists());
-    assert!(errors.contains("interrupted: run the same command to resume"), "{errors}");
+    assert!(errors.contains("interrupted before any shard was complete"), "{errors}");
     node.fails(&format!("backup check {}", path(&backup)), 1, "is not a complete backup");
     // The backup's timestamp is now fixed, so later writes are not in the backup.
     node.ok(&["put", "late", "x"]);

@@ -158,7 +158,11 @@ fn drops_history(node: &Node) {
     assert!(on.starts_with("s0  retention 1h, limit 64.0 MiB"), "{on}");
     node.ok(&["cluster", "retention", "--time", "2h", "--size", "1GiB"]);
     for line in ["get a --at r1", "scan --at r1", "scan --at 1h", "watch --cuts --from 1h"] {
-        node.fails(line, 11, "changes up to r4 are no longer retained");
+        node.fails(
+            line,
+            11,
+            "changes up to r4 are no longer retained on shard s0, whose history begins at 2",
+        );
     }
     assert!(matches!(horizon(), (Some(4), Some(1..))), "{:?}", horizon());
     assert!(node.does("status").contains("history is available since 20"));

@@ -86,6 +86,11 @@ def selection_is_one_snapshot(client):
 def interrupted_export_is_unreadable():
     export = [sys.argv[1], "table", "export", "many", "--arrow-stream"]
     assert pyarrow.ipc.open_stream(cli(*export[1:])).read_all().num_rows == MANY + 1
+    with subprocess.Popen(export, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as blocked:
+        # The first batch does not fit in the pipe.
+        blocked.stdout.read(2**14)
+        blocked.terminate()
+        assert blocked.wait(60) == 1 and b"interrupted" in blocked.stderr.read()
     cli("put", "--force", "@table/many/row/b{99}", "corrupt")
     output = subprocess.run(export, capture_output=True).stdout
     assert len(output) > 2**21

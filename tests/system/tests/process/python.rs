@@ -57,7 +57,7 @@ fn process_python_package_passes_its_tests() {
 }
 
 #[test]
-fn process_python_reads_tables_into_data_frames() {
+fn process_python_reads_tables_into_data_frames_and_yields_to_greenlets() {
     let node = Node::start(3);
     let optional = [
         ("price", r#"{"decimal":[12,2]}"#),
@@ -75,11 +75,13 @@ fn process_python_reads_tables_into_data_frames() {
     create(&node, "many", "tag u32; id u32; text string", &["tag", "id"], json!([]));
     let packages = tempfile::tempdir().unwrap();
     assemble(packages.path());
-    let mut command = with_tools();
-    command.args(["-B", "-c", include_str!("frames.py"), ASPEN]);
-    command.env("PYTHONPATH", packages.path()).env("ASPEN_CONNECT", &node.dir);
-    let (code, output, errors) = reported(command.output().unwrap());
-    assert_eq!(code, 0, "{output}{errors}");
+    for script in [include_str!("frames.py"), include_str!("greenlets.py")] {
+        let mut command = with_tools();
+        command.args(["-B", "-c", script, ASPEN]);
+        command.env("PYTHONPATH", packages.path()).env("ASPEN_CONNECT", &node.dir);
+        let (code, output, errors) = reported(command.output().unwrap());
+        assert_eq!(code, 0, "{output}{errors}");
+    }
 }
 
 /// Returns a Python that has the packages of `make setup`.

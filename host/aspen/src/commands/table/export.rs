@@ -21,7 +21,7 @@ use tempfile::NamedTempFile;
 use super::format::{csv_header, csv_row, versioned, with_version};
 use super::read::descriptor;
 use crate::commands::export::{INCOMPLETE_EXPORT, omitted_timers, warn_omitted};
-use crate::commands::serving::interruptible;
+use crate::commands::serving::{exit_on_signal_if_blocked, interruptible};
 use crate::commands::values::at;
 use crate::failure::Failure;
 use crate::print::{print_line, progress_bar, try_print};
@@ -88,6 +88,7 @@ struct Output {
 pub async fn run(client: &Client, options: &Export) -> Result<(), Failure> {
     let format = options.format();
     let mut output = Output::open(options.output.as_deref(), format)?;
+    exit_on_signal_if_blocked();
     let export = async {
         let at = options.at.unwrap_or_default();
         descriptor(client, &options.table, at).await?;

@@ -19,7 +19,7 @@ use super::mapping::{Mapping, MappingOptions};
 use super::read::descriptor;
 use super::reader::{CsvOptions, Entry, Reader};
 use crate::commands::import::open;
-use crate::commands::serving::interruptible;
+use crate::commands::serving::{exit_on_signal_if_blocked, interruptible};
 use crate::failure::Failure;
 use crate::print::{emit, print_json, progress_bar};
 
@@ -67,8 +67,8 @@ const BATCH_ROWS: usize = 4096;
 /// Size of the input at which a batch is full, which bounds the memory used.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Rows of the input, or the error that ended it.
-type Batch = Result<Vec<Entry>, String>;
+/// Rows of the input with the reader's notes so far, or the error that ended it.
+type Batch = Result<(Vec<Entry>, BTreeSet<String>), String>;
 
 /// The totals so far. Reports them if an error, a timeout or Ctrl-C stops the import.
 struct Progress {
@@ -78,6 +78,7 @@ struct Progress {
     /// A bit for each field that some written rows lacked, as in `ImportRow::named`.
     omitted: u64,
     dry_run: Option<DryRun>,
+    notes: BTreeSet<String>,
     is_partial: bool,
 }
 
@@ -106,20 +107,23 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
         rejected: 0,
         omitted: 0,
         dry_run: options.dry_run.then(DryRun::default),
+        notes: BTreeSet::new(),
         is_partial: false,
     };
+    exit_on_signal_if_blocked();
     let import = async {
         while let Some(batch) = batches.recv().await {
             let invalid = |reason| Failure::usage(format!("{}: {reason}", file.display()));
-            write(client, options, &table, batch.map_err(invalid)?, &mut progress).await?;
+            let rows;
+            (rows, progress.notes) = batch.map_err(invalid)?;
+            write(client, options, &table, rows, &mut progress).await?;
         }
         reader.join().map_err(|_| Failure::at(file, "the reader failed"))
     };
-    let notes = interruptible(import, "interrupted").await??;
+    interruptible(import, "interrupted").await??;
     progress.is_partial = false;
     let Progress { written, rejected, omitted, .. } = progress;
     drop(progress);
-    notes.iter().for_each(|note| eprintln!("aspen: note: {note}"));
     let omitted = table.fields.iter().enumerate().filter(|(at, _)| omitted >> at & 1 == 1);
     let omitted = Vec::from_iter(omitted.map(|(_, field)| &*field.name)).join(", ");
     if !omitted.is_empty() {
@@ -139,23 +143,20 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
     if rejected > 0 { Err(Failure::usage(remedy)) } else { Ok(()) }
 }
 
-/// Sends all rows that precede the end of the input or an error. Returns the reader's notes.
-fn send_all(
-    mut reader: Reader<impl BufRead>,
-    sender: &mpsc::Sender<Batch>,
-) -> Result<BTreeSet<String>, String> {
+/// Sends all rows that precede the end of the input or an error.
+fn send_all(mut reader: Reader<impl BufRead>, sender: &mpsc::Sender<Batch>) -> Result<(), String> {
     let send = |batch| sender.blocking_send(Ok(batch)).map_err(|error| error.to_string());
     let mut batch = vec![];
     let mut bytes = 0;
     loop {
         let entry = match reader.read() {
             Ok(Some(entry)) => entry,
-            end => return send(batch).and(end.map(|_| reader.notes())),
+            end => return send((batch, reader.notes())).and(end.map(drop)),
         };
         bytes += entry.bytes;
         batch.push(entry);
         if batch.len() == BATCH_ROWS || bytes >= BATCH_BYTES {
-            send(std::mem::take(&mut batch))?;
+            send((std::mem::take(&mut batch), reader.notes()))?;
             bytes = 0;
         }
     }
@@ -213,6 +214,7 @@ async fn write(
 impl Drop for Progress {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
+        self.notes.iter().for_each(|note| eprintln!("aspen: note: {note}"));
         if self.is_partial {
             let written = self.written;
             eprintln!("aspen: at least {written} rows were written; to resume, use --upsert");
