@@ -28,13 +28,13 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .PHONY: help demo test sim test-system setup test-all golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
   bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
-  bench-analytics system-tools guest-toolchain
+  bench-analytics test-arm system-tools guest-toolchain
 
 help:
 	@sed -n 's/^## \{0,1\}//p' Makefile
 
 ## With Rust, its wasm32 target and a C compiler:
-##   demo         load 69,659 real purchases on three nodes, add an index and kill the leader
+##   demo         load 69,659 real purchases on three nodes, kill the leader, reshard and query
 demo: guest-toolchain
 	@$(call timed,demo: build,$(CARGO) build $(FLAGS) --profile $(PROFILE) --bin aspen --bin aspen-demo)
 	@$(call timed,demo: run,$(BUILT)/aspen-demo)
@@ -82,6 +82,10 @@ system-tools:
 test-all: FEATURES = --features aspen-functions/interpreter
 test-all: export ASPEN_SHARE = 1/1
 test-all: system-tools test test-system sim
+
+##   test-arm     cross-compile the golden calls for aarch64, and run them under QEMU
+test-arm:
+	tests/arm.sh
 
 ##   correctness  run five nodes under faults for 30 minutes and write docs/correctness.md;
 ##                PROFILE=dist tests the production build; ARGS="--duration 5m" sets options

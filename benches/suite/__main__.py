@@ -81,7 +81,7 @@ def parse():
         ("--percent", positive(int), 100, "share of the specified customers and items"),
         ("--mix", str, "standard", "standard, or local for no remote transactions"),
         ("--replicas", positive(int), 1, "number of nodes of each store"),
-        ("--shards", positive(int), 8, "number of shards"),
+        ("--shards", positive(int), None, "number of shards [default: the server's]"),
     ).add_argument("--kill", action="store_true", help="add a run in which a leader is killed")
     command(
         "transfers", "compare Aspen with PostgreSQL on transfers between any two accounts",

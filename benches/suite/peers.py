@@ -15,7 +15,7 @@ STORES = [Aspen, Etcd, Valkey, Postgres]
 OPERATIONS = ["get", "transfer", "put"]
 # YCSB's exponent.
 ZIPF = 0.99
-PATTERNS = {"lone": 0, "uniform": 0, "skewed": ZIPF}
+PATTERNS = {"lone": 0, "uniform": 0, "skewed": ZIPF, "connections": 0}
 
 
 def measure(options, directory):
@@ -56,6 +56,8 @@ def measure_cell(store, cell, number, trials):
 
     if cell["pattern"] == "lone":
         result = load(1, 1, 1 / 3, number)
+    elif cell["pattern"] == "connections":
+        result = load(256, 256, 1, 3000 + number)
     else:
         if number == 0:
             trials += [load(*it, 1 / 3, seed) for seed, it in enumerate(store.CLIENTS, 2000)]

@@ -55,7 +55,7 @@ class Aspen(Store):
     NAME = "Aspen"
     CLIENTS = [(256, 1), (256, 4)]
 
-    def start(self, shards=1, cgroups=None):
+    def start(self, shards=None, cgroups=None):
         """Uses the server's default if `shards` is None."""
         self.cgroups = cgroups
         count = ("--shards", shards) if shards else ()
@@ -209,7 +209,7 @@ class Postgres(Store):
                 self.tool("pg_basebackup", "-d", self.address(), "-NR", "-c", "fast", "-D", node)
             self.spawn(
                 node, self.options.peers / "postgres", "-D", node, "-h", "127.0.0.1", "-p", port,
-                "-k", "", "-N", 200, *(f"--{name}={value}" for name, value in wanted.items()),
+                "-k", "", "-N", 300, *(f"--{name}={value}" for name, value in wanted.items()),
                 **self.user)
             show = [f"SHOW {name}" for name in wanted]
             values = self.wait("PostgreSQL", lambda: self.sql(";".join(show), node)).splitlines()

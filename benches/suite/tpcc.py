@@ -120,8 +120,9 @@ def measure(options, directory):
                 killed.result()
         for store in results:
             audit(store)
-    settings = ("warehouses", "percent", "replicas", "shards", "mix", "rounds")
-    return {it: getattr(options, it) for it in settings} | {"stores": list(results.values())}
+    settings = ("warehouses", "percent", "replicas", "mix", "rounds")
+    measured = dict(shards=aspen.shards, stores=list(results.values()))
+    return {it: getattr(options, it) for it in settings} | measured
 
 
 def generate(options, directory):

@@ -1,14 +1,15 @@
 //! An end-to-end demo on real data: `make demo`.
 //!
 //! Starts three local `aspen node` processes and loads 69,659 real purchases into a table through
-//! calls to `examples/sales`. Meanwhile, uploads `examples/sales-report`, which adds an index, and
-//! kills the leader during the index build. Finally, compares the rows and index queries with the
-//! file, and fails if they differ by even a cent.
+//! calls to `examples/sales`. Some customers also compete for one item of `examples/stock`.
+//! Meanwhile, the demo adds an index, kills the leader and reshards. Finally, it compares the rows,
+//! index queries and a SQL query with the file, and fails if they differ by even a cent.
 
 mod check;
 mod failure;
 mod purchases;
 mod replay;
+mod sale;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -27,7 +28,7 @@ struct Options {
     /// The aspen binary [default: next to this binary]
     #[arg(long)]
     aspen: Option<PathBuf>,
-    /// The directory that contains the crates `sales` and `sales-report`.
+    /// The directory that contains the crates `sales`, `sales-report` and `stock`.
     #[arg(long, default_value = "examples")]
     examples: PathBuf,
     /// The CSV file with the purchases to load.
@@ -58,8 +59,9 @@ async fn run(options: Options) -> Result<(), Failure> {
     let purchases = purchases::read(&input)?;
     println!("input     {} purchases from {}", purchases.len(), input.display());
 
-    let (sales, reports) =
-        (build(&examples.join("sales"))?, build(&examples.join("sales-report"))?);
+    let sales = build(&examples.join("sales"))?;
+    let reports = build(&examples.join("sales-report"))?;
+    let stock = build(&examples.join("stock"))?;
 
     let mut cluster = Cluster::new(aspen, 3)?;
     cluster.bootstrap(1)?;
@@ -67,13 +69,15 @@ async fn run(options: Options) -> Result<(), Failure> {
     println!("cluster   3 nodes, 3 processes, in {}", cluster.path("").display());
     let hash = client.functions().upload("sales", sales).await?;
     println!("upload    sales is {}, with the table purchase", &hash.to_string()[..16]);
+    client.functions().upload("stock", stock).await?;
 
     let report = replay::replay(&client, &mut cluster, &purchases, reports, in_flight).await?;
+    check::check_sql(&cluster, &purchases)?;
     check::check(&client, &purchases).await?;
     cluster.wait_for_equal_replicas()?;
     println!("replicas  3 of 3 have the same digest");
     report.print();
-    println!("\nEvery purchase was stored exactly once. Done.");
+    println!("\nEvery purchase was stored exactly once, and nothing was oversold.");
     client.close().await;
     Ok(cluster.stop()?)
 }

@@ -1,4 +1,4 @@
-//! Loads purchases with one call per customer, while an index is built and the leader is killed.
+//! Loads purchases with one call per customer, during an index build, a failover and a reshard.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,6 +15,10 @@ use tokio_real as tokio;
 
 use crate::failure::Failure;
 use crate::purchases::Purchase;
+use crate::sale::Sale;
+
+/// The shard count after the reshard.
+const SHARDS: u16 = 3;
 
 /// The measurements of the replay.
 pub struct Report {
@@ -25,7 +29,7 @@ pub struct Report {
     longest: Duration,
 }
 
-/// Replays `purchases`, and meanwhile uploads the component `reports` and kills the leader.
+/// Replays `purchases`, and meanwhile uploads `reports`, kills the leader and reshards.
 pub async fn replay(
     client: &Client,
     cluster: &mut Cluster,
@@ -35,6 +39,7 @@ pub async fn replay(
 ) -> Result<Report, Failure> {
     let customers = purchases.chunk_by(|a, b| a.customer == b.customer);
     let customers: Arc<[_]> = customers.map(Vec::from).collect();
+    let sale = Arc::new(Sale::open(client, customers.len()).await?);
     let bar = ProgressBar::new(customers.len() as u64);
     let style = "replay    {bar:40} {pos}/{len} {per_sec}";
     bar.set_style(ProgressStyle::with_template(style)?);
@@ -42,7 +47,13 @@ pub async fn replay(
     let start = Instant::now();
     let mut workers = JoinSet::new();
     for _ in 0..in_flight {
-        workers.spawn(work(client.clone(), customers.clone(), next.clone(), bar.clone()));
+        workers.spawn(work(
+            client.clone(),
+            customers.clone(),
+            sale.clone(),
+            next.clone(),
+            bar.clone(),
+        ));
     }
     let mut latencies = Vec::with_capacity(customers.len());
     let mut fuel = 0;
@@ -55,12 +66,17 @@ pub async fn replay(
         Ok(start.elapsed())
     };
     let building = Notify::new();
-    let (elapsed, (), ()) = tokio::try_join!(
-        calls,
-        add_index(client, reports, &building, &bar),
-        stop_and_start_leader(client, cluster, &building, &bar),
-    )?;
+    let events = async {
+        tokio::try_join!(
+            add_index(client, reports, &building, &bar),
+            stop_and_start_leader(client, cluster, &building, &bar),
+        )?;
+        reshard(client, &bar).await
+    };
+    let (elapsed, (), updates) = tokio::try_join!(calls, events, sale.follow(client))?;
     bar.finish();
+    sale.check()?;
+    println!("live      a subscriber saw the stock fall to 0 in {updates} updates");
     latencies.sort();
     let longest = latencies.last().copied().unwrap_or_default();
     Ok(Report { elapsed, in_flight, fuel, latencies, longest })
@@ -69,11 +85,15 @@ pub async fn replay(
 async fn work(
     client: Client,
     customers: Arc<[Vec<Purchase>]>,
+    sale: Arc<Sale>,
     next: Arc<AtomicUsize>,
     bar: ProgressBar,
 ) -> Result<Vec<(Duration, u64)>, Failure> {
     let mut done = vec![];
-    while let Some(purchases) = customers.get(next.fetch_add(1, Ordering::Relaxed)) {
+    loop {
+        let position = next.fetch_add(1, Ordering::Relaxed);
+        let Some(purchases) = customers.get(position) else { return Ok(done) };
+        sale.offer(&client, position).await?;
         let start = Instant::now();
         let customer = purchases[0].customer.as_str();
         let tuple = |it: &Purchase| {
@@ -85,7 +105,6 @@ async fn work(
         done.push((start.elapsed(), reply.fuel.get()));
         bar.inc(1);
     }
-    Ok(done)
 }
 
 /// Uploads the component that declares the index. Notifies `building` once the build has started.
@@ -95,7 +114,7 @@ async fn add_index(
     building: &Notify,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    reach(bar, 10).await;
+    reach(bar, 3).await;
     let observer = |event: SchemaEvent<'_>| match event {
         SchemaEvent::Planned { table, change } => log(bar, &format!("table {table}: {change}")),
         SchemaEvent::Job(job) if job.phase > JobPhase::Planning => building.notify_one(),
@@ -119,9 +138,23 @@ async fn stop_and_start_leader(
     let node = leader.get() as usize - 1;
     cluster.kill(&[node])?;
     log(bar, &format!("killed the leader, {leader}"));
-    reach(bar, (percent(bar) + 25).min(100)).await;
+    reach(bar, (percent(bar) + 5).min(100)).await;
     cluster.restart(node)?;
+    tokio::task::block_in_place(|| cluster.node(node)?.wait_until_ready())?;
     log(bar, &format!("restarted {leader}"));
+    Ok(())
+}
+
+async fn reshard(client: &Client, bar: &ProgressBar) -> Result<(), Failure> {
+    let plan = client.admin().reshard(SHARDS).await?;
+    log(bar, &format!("resharding from {} to {SHARDS} shards", plan.from));
+    while client.admin().reshard_progress().await?.is_none_or(|it| it.job.is_running()) {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    if client.router().shards() != SHARDS {
+        return Err("the reshard was canceled".into());
+    }
+    log(bar, &format!("the cluster has {SHARDS} shards"));
     Ok(())
 }
 

@@ -30,11 +30,12 @@ async fn documents_rust_blocks_run_as_printed() {
     let ticket = std::fs::read_to_string(".aspen/ticket").unwrap();
     let client = Client::connect(&ticket).await.unwrap();
 
-    // The README shows the function that `aspen new counter` writes.
-    aspen_toolchain::scaffold::create("counter", Language::Rust).unwrap();
     let readme = include_str!("../../../README.md");
     let shown = readme.split("\n```rust\n").nth(1).unwrap().split("\n```").next().unwrap();
-    assert!(std::fs::read_to_string("counter/src/lib.rs").unwrap().contains(shown));
+    let example = include_str!("../../../examples/stock/src/lib.rs");
+    assert!(example.replace("\n    ", "\n").contains(shown));
+
+    aspen_toolchain::scaffold::create("counter", Language::Rust).unwrap();
     let guests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/new-guests");
     let options = BuildOptions { target_dir: Some(guests), ..BuildOptions::default() };
     let counter = build(Path::new("counter"), &options).unwrap();

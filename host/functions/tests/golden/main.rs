@@ -39,16 +39,22 @@ mod values;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::PathBuf;
-use std::{env, fs};
+use std::{env, fs, thread};
 
+use aspen_core::apply::apply;
 use aspen_core::codec::encode;
-use aspen_core::function::{CallEnd, CallResult};
-use aspen_core::ids::ComponentHash;
+use aspen_core::entry::{Command, Entry};
+use aspen_core::function::{Call, CallEnd, CallResult};
+use aspen_core::ids::{Caller, ComponentHash, ComponentRef, ShardId, Timestamp};
 use aspen_core::placement::ShardRouter;
-use aspen_core::val::Val;
-use aspen_functions::{Level, Options, PROFILE_VERSION};
+use aspen_core::state::{Model, State};
+use aspen_core::val::{Val, encode_vals};
+use aspen_functions::{Level, Options, PROFILE_VERSION, STACK_BYTES};
 use bytes::Bytes;
 use guest::Shard;
+
+/// The digest that replicas compare, after every call has been applied to an empty shard.
+const DIGEST: &str = "TBD";
 
 /// A single call or a series of calls.
 pub struct Case {
@@ -183,10 +189,44 @@ fn respond(shard: &Shard, component: ComponentHash, case: &Case) -> String {
     }
 }
 
+/// Applies a case as a log entry. A boundary case runs with the argument that exceeds it.
+fn apply_call(model: &mut Model, Shard { functions, .. }: &Shard, case: &Case) {
+    let component = ComponentHash::of(&case.component);
+    model.set_component(&component, &case.component);
+    let args = match &case.ask {
+        Ask::Call(args) => encode_vals(args),
+        Ask::Boundary(most) => encode_vals(&[Val::U32(*most)]),
+    };
+    let call = Call {
+        key: "a".try_into().unwrap(),
+        component: ComponentRef::Hash(component),
+        function: case.function.clone(),
+        args: args.unwrap(),
+        reads: vec![],
+        scope: Default::default(),
+    };
+    let entry = Entry {
+        layout: Default::default(),
+        quantum: None,
+        stamp: Timestamp::new(1_000),
+        seed: 42,
+        caller: Caller::LOCAL,
+        tenant: None,
+        claim: None,
+        request: None,
+        command: Command::Call(call),
+    };
+    thread::scope(|scope| {
+        let apply = || drop(apply(model, functions, ShardId::new(0), &entry).unwrap());
+        thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, apply).unwrap();
+    });
+}
+
 /// Runs every case on one engine and returns the results by name.
 fn run(level: Level, fresh_instances: bool) -> BTreeMap<String, String> {
     let mut shard = shard(Options { level, fresh_instances, ..Options::default() });
     let (mut responses, mut has_table) = (BTreeMap::new(), false);
+    let mut applied = Model::new();
     for case in cases() {
         let component = shard.upload(&case.component);
         shard.router = ShardRouter::new(case.shards).unwrap();
@@ -195,12 +235,18 @@ fn run(level: Level, fresh_instances: bool) -> BTreeMap<String, String> {
             tables::populate(&mut shard);
             has_table = true;
         }
+        if fresh_instances {
+            apply_call(&mut applied, &shard, &case);
+        }
         let response = respond(&shard, component, &case);
         assert!(
             responses.insert(case.name.clone(), response).is_none(),
             "{} is there twice",
             case.name
         );
+    }
+    if fresh_instances {
+        assert_eq!(applied.header().digest.to_string(), DIGEST);
     }
     let reused = shard.functions.reused_instances();
     assert!(if fresh_instances { reused == 0 } else { reused > 200 }, "{reused} reused instances");

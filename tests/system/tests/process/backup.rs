@@ -369,9 +369,9 @@ fn kill_until_complete(dir: &Path, args: &[&str], is_complete: impl Fn() -> bool
     panic!("{args:?} did not exit");
 }
 
-/// Sends Ctrl-C to a slow backup as soon as it has started. Returns its stdout and stderr.
+/// Sends Ctrl-C to a slow command as soon as it has started. Returns its stdout and stderr.
 fn interrupt(command: &mut Command, has_started: impl Fn() -> bool) -> (String, String) {
-    command.args(["--rate", "64KiB"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = command.spawn().unwrap();
     while !has_started() && process.try_wait().unwrap().is_none() {
         std::thread::sleep(Duration::from_millis(1));
@@ -395,16 +395,20 @@ fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
     let [spool, backup, data] = ["spool", "backup", "node"].map(|name| directory.path().join(name));
     [&spool, &data].iter().for_each(|directory| std::fs::create_dir(directory).unwrap());
 
+    let slow = ["--rate", "64KiB"];
     let is_spooled =
         || spool.read_dir().unwrap().any(|it| it.unwrap().path().join("begun.json").exists());
-    let (archive, errors) =
-        interrupt(aspen(&node.dir).args(["backup", "-"]).env("TMPDIR", &spool), is_spooled);
+    let (archive, errors) = interrupt(
+        aspen(&node.dir).args(["backup", "-"]).args(slow).env("TMPDIR", &spool),
+        is_spooled,
+    );
     assert!(errors.contains("interrupted: no backup was created"), "{errors}");
     assert!(!archive.contains("manifest.json"));
     assert_eq!(spool.read_dir().unwrap().count(), 0);
 
     let make = ["backup", path(&backup)];
-    let (_, errors) = interrupt(aspen(&node.dir).args(make), || backup.join("begun.json").exists());
+    let (_, errors) =
+        interrupt(aspen(&node.dir).args(make).args(slow), || backup.join("begun.json").exists());
     assert!(errors.contains("interrupted before any shard was complete"), "{errors}");
     node.fails(&format!("backup check {}", path(&backup)), 1, "is not a complete backup");
     // The backup's timestamp is now fixed, so later writes are not in the backup.
@@ -416,6 +420,8 @@ fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
     std::fs::write(data.join("letter"), "dear").unwrap();
     let restore = ["backup", "restore", path(&backup), "--data", path(&data)];
     let start = ["node", "--data", path(&data)];
+    let (_, errors) = interrupt(aspen(&data).args(restore), || data.join("node.json").exists());
+    assert!(errors.contains("interrupted: the restore is incomplete"), "{errors}");
     kill_until_complete(&data, &restore, || {
         // If the node starts, the restore must be complete. This is verified below.
         let Err(errors) = Server::try_start(&start) else { return true };

@@ -84,6 +84,21 @@ fn process_python_reads_tables_into_data_frames_and_yields_to_greenlets() {
     }
 }
 
+#[test]
+fn process_python_client_in_the_readme_runs_as_printed() {
+    let node = Node::start(1);
+    let file = node.dir.join("stock");
+    std::fs::write(&file, guests::component("stock")).unwrap();
+    node.ok(&["upload", path(&file), "--name", "stock"]);
+    node.ok(&["call", "stock", "add", "tea", "5"]);
+    let packages = tempfile::tempdir().unwrap();
+    assemble(packages.path());
+    let readme = crate::documents::read("README.md").replace(".aspen", path(&node.dir));
+    let shown = readme.split("```python").nth(1).unwrap().split("```").next().unwrap();
+    let script = format!("import aspen{shown}    break\nassert left == 3");
+    python(&["-B", "-c", &script], packages.path(), &node.dir);
+}
+
 /// Returns a Python that has the packages of `make setup`.
 pub fn with_tools() -> Command {
     let python = Path::new(TOOLS).join("python");
