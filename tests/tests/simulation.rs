@@ -434,7 +434,7 @@ fn reshard_conditions(bug: Bug) -> Option<String> {
         | Bug::SwitchWithPrepares
         | Bug::TimerOnBoth
         | Bug::ConfiguredRouter => return Some("--scenario switch".into()),
-        Bug::UnthrottledWriters => return Some("--scenario flood".into()),
+        Bug::UnthrottledWriters | Bug::HoldExtendsLog => return Some("--scenario flood".into()),
         _ => return None,
     };
     Some(format!("--reshards true --fault clockjump --nodes 3 --workload {workload}"))

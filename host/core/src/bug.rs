@@ -286,6 +286,8 @@ pub enum Bug {
     OverlappingRuns,
     /// A source of a reshard does not slow the clients that outpace its copy.
     UnthrottledWriters,
+    /// The changes that a reshard holds raise the size limit of the Raft log.
+    HoldExtendsLog,
 }
 
 impl Bug {
@@ -422,6 +424,7 @@ impl Bug {
         Bug::ConfiguredRouter,
         Bug::OverlappingRuns,
         Bug::UnthrottledWriters,
+        Bug::HoldExtendsLog,
     ];
 
     /// Returns the name that the simulation's options use.

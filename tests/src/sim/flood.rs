@@ -1,7 +1,8 @@
 //! A client writes faster than a reshard copies, and the copy then stalls.
 //!
 //! The source must slow the client, or the job would never catch up. It must not stop the client
-//! for long, or a job that is stuck would be an outage.
+//! for long, or a job that is stuck would be an outage. The changes that it holds meanwhile must
+//! not make its Raft log grow.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -68,6 +69,25 @@ pub async fn outpace_the_copy(site: &Site<'_>, client: &Client) {
         let value = client.get(key).await.unwrap().unwrap().value;
         assert!(value.as_bytes() == vec![2; VALUE_BYTES], "reshard: {key} is lost");
     }
+    let moved = keys.iter().find(|key| client.router().shard(key.as_bytes()).get() != 0);
+    overwrite_while_stalled(site, client, moved.expect("half of the keys move")).await;
+}
+
+/// Shrinks the cluster again, and checks the limit on each node's logs while that job is stalled.
+async fn overwrite_while_stalled(site: &Site<'_>, client: &Client, key: &str) {
+    let proposals = &site.cluster.network.proposals;
+    proposals.hold(Some(|_, it| imported_bytes(it).is_some()));
+    start(client, SHARDS / 2).await;
+    proposals.await_held().await;
+    for _ in 0..4 * BURST {
+        client.put(key, vec![3; VALUE_BYTES]).await.unwrap();
+    }
+    let limit = site.plan.timing.log_bytes + (2 * BURST * VALUE_BYTES) as u64;
+    for disk in client.admin().disk_usage().await.into_iter().flat_map(|(_, disk)| disk) {
+        assert!(disk.log_max < limit, "reshard: held changes extend the Raft log: {disk:?}");
+    }
+    proposals.hold(None);
+    assert_eq!(await_end(client).await, SHARDS / 2);
 }
 
 /// Returns the size of the values, if the command imports records.

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::WatchReceiver;
@@ -26,7 +27,8 @@ pub struct LogBytes {
     /// Size of the entries that are covered by the snapshot but retained for nodes that were
     /// briefly offline.
     pub kept: u64,
-    /// The total size of the rows in the state.
+    /// The size of the state, without the changes that exceed its retention. Those grow with the
+    /// writes during a reshard, so a limit that followed them would not bound the log.
     pub state: u64,
 }
 
@@ -49,11 +51,13 @@ impl Replica {
     pub fn log_bytes(&self) -> LogBytes {
         let snapshot = self.snapshot_index();
         let applied = self.reader.applied();
+        let excess =
+            if is_injected(Bug::HoldExtendsLog) { 0 } else { self.reader.excess_change_bytes() };
         LogBytes {
             all: self.log.bytes_between(0, u64::MAX),
             since_snapshot: self.log.bytes_between(snapshot, applied),
             kept: self.log.bytes_between(0, snapshot),
-            state: self.reader.used_bytes(),
+            state: self.reader.used_bytes().saturating_sub(excess),
         }
     }
 

@@ -165,6 +165,13 @@ impl StateReader {
         bytes.pages + bytes.changes
     }
 
+    /// Returns the part of [`Self::used_bytes`] by which the change log exceeds its size limit.
+    pub fn excess_change_bytes(&self) -> u64 {
+        let retention = self.status().change_log.retention;
+        let limit = if retention.is_on() { retention.bytes } else { 0 };
+        self.shared.state_bytes().changes.saturating_sub(limit)
+    }
+
     /// Estimates the size that the records will have in the state file. About half of the unflushed
     /// bytes are change sets.
     pub fn record_bytes(&self) -> u64 {
