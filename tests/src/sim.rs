@@ -53,7 +53,6 @@ mod reroute;
 mod reshard;
 mod run;
 mod running_nodes;
-pub mod scale;
 mod scenario;
 mod seed;
 mod shapes;

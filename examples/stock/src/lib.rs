@@ -2,7 +2,9 @@
 
 #[aspen_guest::component]
 pub mod stock {
-    #[derive(aspen_guest::Table)]
+    use aspen_guest::Table;
+
+    #[derive(Table)]
     #[table(tag = item)]
     struct Stock {
         item: String,

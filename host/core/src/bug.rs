@@ -291,7 +291,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 132] = [
+    pub const ALL: [Bug; 133] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,

@@ -110,7 +110,7 @@ pub async fn catch_up_slowly(cluster: &SimCluster, client: &Client, trace: &Trac
     sleep(ALARM_WAIT).await;
     let missed = cluster.replicas(cluster.up()[0]);
     cluster.restart(follower);
-    sim_cost::set(SLOW_APPLY, Duration::ZERO);
+    sim_cost::set(SLOW_APPLY);
     let until = Instant::now() + 4 * MISSED_VALUES as u32 * SLOW_APPLY;
     loop {
         sleep(POLL_INTERVAL).await;
@@ -130,7 +130,7 @@ pub async fn catch_up_slowly(cluster: &SimCluster, client: &Client, trace: &Trac
         }
         assert!(Instant::now() < until, "lag: n{follower} does not catch up and lead a shard");
     }
-    sim_cost::set(Duration::ZERO, Duration::ZERO);
+    sim_cost::set(Duration::ZERO);
 }
 
 /// Reads and deletes the keys with these numbers, and fails to write them again.

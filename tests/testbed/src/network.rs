@@ -86,11 +86,6 @@ impl Network {
         }
     }
 
-    /// Returns the source address that other hosts see.
-    pub fn public_address(&self, host: usize) -> Ipv4Addr {
-        router::address(host)
-    }
-
     /// Returns a command that runs on the host.
     pub fn command(&self, host: usize, program: impl AsRef<OsStr>) -> Command {
         self.namespace(host).command(program)

@@ -13,7 +13,6 @@ use crate::limits::{
     CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX,
     VALS_BYTES_MAX,
 };
-use crate::placement::TABLE_PREFIX;
 use crate::placement::{TABLE_PREFIX, table_name};
 
 /// The prefix of a call's final log line when it gives the cause of a fault. The host adds such a

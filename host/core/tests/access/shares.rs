@@ -238,7 +238,7 @@ fn tenant_with_a_budget_is_refused_before_it_evicts_any_history() {
     shard.entry(None, Command::Retain(Retention { ms: 3_600_000, bytes: 1 << 16 }));
     shard.entry(None, Command::MeterChanges([(owner("eve"), 10.try_into().unwrap())].into()));
     let large = |name: &str, expiry| {
-        let value = value_of(&"x".repeat(10_000));
+        let value = value_of("x".repeat(10_000));
         vec![Operation::from(WriteOp::Set { key: key(name), value, expiry })]
     };
     let lease = grant(act(shard, "eve"));

@@ -86,13 +86,4 @@ impl LogRequest {
         // The sender may have given up waiting.
         let _: Result<(), io::Result<()>> = done.send(result);
     }
-
-    /// Returns the number of entries that the request writes.
-    #[cfg(madsim)]
-    pub fn entries(&self) -> usize {
-        match self {
-            Self::Append { entries, .. } => entries.iter().map(crate::types::weight).sum(),
-            _ => 0,
-        }
-    }
 }

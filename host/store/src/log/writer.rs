@@ -68,8 +68,6 @@ impl LogWriter {
             open &= !requests.iter().any(|request| matches!(request, LogRequest::Close { .. }));
             #[cfg(madsim)]
             self.delay.pass().await;
-            #[cfg(madsim)]
-            crate::runtime::sim_cost::log(requests.iter().map(LogRequest::entries).sum()).await;
             let appended = requests.iter().map(appended_bytes).sum();
             self.throttle.credit(appended);
             let mut result = Ok(());

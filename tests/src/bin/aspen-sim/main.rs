@@ -27,7 +27,7 @@ mod simulator {
 
     use aspen_core::bug::{self, Bug};
     use aspen_tests::sim::components;
-    use aspen_tests::sim::{FaultKind, Plan, Report, Scenario, Workload, run, run_seed, scale};
+    use aspen_tests::sim::{FaultKind, Plan, Report, Scenario, Workload, run, run_seed};
     use aspen_tests::sweep::{Run, Summary, Sweep, SweepReport, headline, prepare, scratch};
     use clap::{Args, Parser, Subcommand};
 
@@ -52,21 +52,6 @@ mod simulator {
             #[command(flatten)]
             options: Options,
             /// The seed
-            seed: u64,
-        },
-        /// Measure how throughput grows with shards, one simulated core for each replica
-        Scale {
-            /// Shard counts to measure
-            #[arg(long, value_delimiter = ',', default_value = "1,2,4,8,16")]
-            shards: Vec<u16>,
-            /// Number of nodes; each shard has three replicas
-            #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(3..=15))]
-            nodes: u8,
-            /// Write a chart to this file
-            #[arg(long)]
-            svg: Option<PathBuf>,
-            /// The seed
-            #[arg(long, default_value_t = 1)]
             seed: u64,
         },
         /// Run many seeds in separate processes; fail if any seed fails
@@ -162,7 +147,6 @@ mod simulator {
         }
         let done = match Cli::parse().command {
             Command::Run { brief, trace, options, seed } => run_one(seed, brief, trace, &options),
-            Command::Scale { shards, nodes, svg, seed } => measure_scale(&shards, nodes, svg, seed),
             Command::Sweep { seeds, from, jobs, first, options } => {
                 sweep(from..from + seeds, processes(jobs), first, &options)
             }
@@ -184,31 +168,6 @@ mod simulator {
     }
 
     type Done = Result<bool, Box<dyn std::error::Error>>;
-
-    /// Each run has its own thread, so no state leaks between runs.
-    fn measure_scale(shards: &[u16], nodes: u8, svg: Option<PathBuf>, seed: u64) -> Done {
-        println!("shards  puts/s of simulated time    vs. one shard  of linear");
-        let mut points: Vec<(u16, f64)> = vec![];
-        for shards in shards.iter().copied() {
-            let directory = scratch()?;
-            let path = directory.path().to_path_buf();
-            let rate = Arc::new(std::sync::Mutex::new(0.0));
-            let slot = rate.clone();
-            run_seed(seed, false, move |trace| async move {
-                let measured = scale::measure(seed, nodes, shards, &path, trace).await;
-                *slot.lock().expect("lock is not poisoned") = measured;
-            });
-            let rate = *rate.lock().expect("lock is not poisoned");
-            points.push((shards, rate));
-            let (first, one) = points[0];
-            let times = rate / one * f64::from(first);
-            println!("{shards:>6} {rate:>25.0} {times:>16.2} {:>10.2}", times / f64::from(shards));
-        }
-        if let Some(svg) = svg {
-            fs::write(svg, scale::chart(nodes, &points))?;
-        }
-        Ok(true)
-    }
 
     fn run_one(seed: u64, brief: bool, trace: Option<PathBuf>, options: &Options) -> Done {
         let plan = options.plan(seed)?;
