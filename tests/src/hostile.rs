@@ -210,7 +210,12 @@ impl Hostile {
         let otherwise = self.is_rare().then(|| vec![self.operation(key)]);
         let transact = Transact { reads: self.reads(), then, otherwise, return_values: true };
         match is_cross_shard {
-            true => Request::CrossShard { shard, request: self.id(shard), transact },
+            true => Request::CrossShard {
+                shard,
+                request: self.id(shard),
+                transact,
+                payer: Default::default(),
+            },
             false => self.write(shard, Command::Transact(transact)),
         }
     }

@@ -432,7 +432,8 @@ impl Link {
                     (true, reason)
                 }
             };
-            if Instant::now() > end.max(sent) + SUSPENSION_MIN {
+            // The lookups between two attempts can delay the second beyond the deadline.
+            if Instant::now() > sent.clamp(end, end + 2 * self.attempt) + SUSPENSION_MIN {
                 // The failure says nothing about the cluster. A write must not outlive its timeout.
                 if request.is_mutation() {
                     let reason = "this process was suspended or overloaded";

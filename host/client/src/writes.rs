@@ -9,9 +9,10 @@ mod delete_range;
 use std::time::Duration;
 
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{LeaseId, RequestId, Revision, ShardId, Timestamp, Version};
+use aspen_core::ids::{LeaseId, Owner, RequestId, Revision, ShardId, Timestamp, Version};
 use aspen_core::placement::copy_shard;
 use aspen_core::refusal::Refusal;
+use aspen_core::state::JobStep;
 use aspen_core::transaction::{Expiry, Fingerprint, Operation, OperationResult, Transact, WriteOp};
 use aspen_protocol::Request;
 use bytes::Bytes;
@@ -131,7 +132,29 @@ impl Client {
             return self.commit_on(shard, transact).await;
         }
         self.check(&transact)?;
-        let mut request = Request::CrossShard { shard, request: RequestId::default(), transact };
+        let mut request = Request::CrossShard {
+            shard,
+            request: RequestId::default(),
+            transact,
+            payer: Default::default(),
+        };
+        to_commit(self.submit(shard, Duration::ZERO, &mut request).await?.0)
+    }
+
+    /// Like [`Self::commit`], for a step of a job that `payer` has started.
+    pub(crate) async fn commit_for(
+        &self,
+        payer: Owner,
+        transact: Transact,
+    ) -> Result<Commit, Error> {
+        let (shard, is_only) = self.home(&transact)?;
+        transact.check()?;
+        let mut request = if is_only {
+            let step = JobStep { job: None, transact, checks_quotas: true, payer };
+            Request::Write { shard, request: None, command: Command::AdvanceJob(step.into()) }
+        } else {
+            Request::CrossShard { shard, request: RequestId::default(), transact, payer }
+        };
         to_commit(self.submit(shard, Duration::ZERO, &mut request).await?.0)
     }
 

@@ -572,7 +572,8 @@ pub const BUDGETS_MAX: usize = 256;
 /// client's attempt timeout.
 pub const BUDGET_WAIT: Duration = Duration::from_secs(1);
 
-/// Interval at which a leader compares the budgets in its shard with those in the access list.
+/// Interval at which a leader compares the budgets in its shard with those in the access list,
+/// and pauses the tenants that add to the change log too fast.
 pub const METERING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Token bucket capacity, expressed as the time that it takes to refill. Fuel and response bytes

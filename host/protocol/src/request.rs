@@ -113,6 +113,8 @@ requests! {
         /// The id used to deduplicate retries. It must belong to a session on `shard`.
         request: RequestId,
         transact: Transact,
+        /// The principal whose budget pays for a step of its job. Ignored unless a node sends it.
+        payer: Owner,
     } as Write;
 
     /// Run a call on a coordinator instead of in apply. Must be sent to the leader of `shard`.
@@ -322,7 +324,7 @@ impl Request {
         *self = match Command::clone(command) {
             Command::Call(call) if cross_shard => Request::CrossShardCall { shard, request, call },
             Command::Transact(transact) if cross_shard => {
-                Request::CrossShard { shard, request, transact }
+                Request::CrossShard { shard, request, transact, payer: Default::default() }
             }
             command @ (Command::Call(_)
             | Command::Transact(_)
@@ -344,6 +346,16 @@ impl Request {
             | Request::Subscribe { query, .. } => Some(&query.call),
             _ => None,
         }
+    }
+
+    /// Returns the tenant that pays for this step of a job, if any.
+    pub fn payer(&self) -> Option<Owner> {
+        let payer = match self {
+            Request::Write { command: Command::AdvanceJob(step), .. } => step.payer,
+            Request::CrossShard { payer, .. } => *payer,
+            _ => return None,
+        };
+        Some(payer).filter(|payer| !payer.is_admin())
     }
 
     /// Turns a call for apply into a call for a coordinator, or the reverse.

@@ -102,7 +102,7 @@ pub fn about_keys() -> Vec<Request> {
         Request::OpenHistorical { shard, range: range.clone(), at },
         Request::Watermark { shard, range, time: Timestamp::new(1) },
         Request::CloseView { view: ViewId::new(3) },
-        Request::CrossShard { shard, request, transact },
+        Request::CrossShard { shard, request, transact, payer: Default::default() },
         Request::CrossShardCall { shard, request, call },
         Request::Query(query.clone()),
         Request::Subscribe { query: query.clone(), seen: None, wait_ms: 0 },

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aspen_backup::{self as backup, Files, Keys, RecordsHash, Restorable};
+use aspen_client::tables::ImportMode;
 use aspen_client::{
-    AccessChange, Client, ErrorKind, FirstRun, KeyRange, Options, Owner, ReadAt, ScanOptions,
-    Secret, Ticket, TimerState, Val,
+    AccessChange, Client, ErrorKind, FirstRun, KeyRange, Options, Owner, ReadAt, Retention,
+    ScanOptions, Secret, Ticket, TimerState, Val,
 };
 use aspen_core::codec::{decode, encode};
 use aspen_core::entry::{Command, Outcome};
@@ -510,5 +511,31 @@ async fn cluster_denial_names_the_table() {
     let remedy =
         "cannot read table order; this request requires the permission read:@table/order/*";
     assert!(denied.ends_with(remedy), "{denied}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_import_and_schema_changes_of_a_tenant_are_metered() {
+    let (cluster, admin) = start(1, 1).await;
+    admin.admin().set_retention(Retention { ms: u64::MAX, bytes: 128 << 10 }).await.unwrap();
+    let eve = tenant(&cluster, &admin, "eve", &["deploy", "read", "write"]).await.client;
+    let applied =
+        || cluster.servers[0].as_ref().unwrap().node().shard_status(SHARD).unwrap().digest;
+    let before = applied();
+    admin.admin().change_access(set("eve", None, None, Some(100))).await.unwrap();
+    until("the shard has the budget", async || applied() != before).await;
+    eve.functions().upload("stock", guests::component("stock")).await.unwrap();
+    for batch in 0..30 {
+        let row = |number: u32| {
+            let item = format!("{batch}{number:050}");
+            vec![("item".into(), item.into()), ("units".into(), number.into())]
+        };
+        let import = eve.tables().import("stock", (0..50).map(row).collect(), ImportMode::Insert);
+        assert!(import.await.unwrap().is_empty());
+    }
+    eve.functions().remove_alias("stock").await.unwrap();
+    eve.tables().drop_table("stock").await.unwrap();
+    let (_, log) = admin.admin().change_logs().await.unwrap()[0];
+    assert!(log.horizon.get() == 0 && log.bytes > 4 * log.retention.bytes, "{log:?}");
     cluster.stop().await;
 }

@@ -236,8 +236,12 @@ fn requests() -> Vec<Request> {
         view: Some(ViewId::new(300)),
     };
     let write = |command| Request::Write { shard: SHARD, request: Some(request_id()), command };
-    let across =
-        Request::CrossShard { shard: SHARD, request: request_id(), transact: Default::default() };
+    let across = Request::CrossShard {
+        shard: SHARD,
+        request: request_id(),
+        transact: Default::default(),
+        payer: Default::default(),
+    };
     let is_call = |command| match command {
         Command::Call(call) => Some(call),
         _ => None,

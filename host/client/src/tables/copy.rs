@@ -3,7 +3,7 @@
 //! Guarantees that every transaction validates the descriptor that it was planned for, so the steps
 //! of a former leader are harmless, and that frequently written rows cannot starve a job.
 
-use aspen_core::ids::Name;
+use aspen_core::ids::{Name, Owner};
 use aspen_core::state::JobStep;
 use aspen_core::val::Val;
 use aspen_tables::TableError;
@@ -35,10 +35,14 @@ pub(super) struct CopyRows<'a> {
     pub removes_markers: bool,
     /// No transaction starts after this time.
     pub deadline: Option<Instant>,
+    pub payer: Owner,
 }
 
 /// Deletes obsolete keys, after moving any shadow rows among them over their stale rows.
-pub(super) struct Clean<'a>(pub &'a Descriptor);
+pub(super) struct Clean<'a> {
+    pub table: &'a Descriptor,
+    pub payer: Owner,
+}
 
 impl Work for CopyRows<'_> {
     fn operations(&self) -> usize {
@@ -71,7 +75,7 @@ impl Work for CopyRows<'_> {
                 rows.iter().filter_map(copy).collect()
             };
             let (rejections, transact) = step.batch.run(step.tables, work).await?;
-            let Err(error) = step.tables.client.forced().commit(transact).await else {
+            let Err(error) = step.tables.client.commit_for(self.payer, transact).await else {
                 return Ok(rejections);
             };
             // A row that has changed has a marker, so a later pass copies it.
@@ -149,26 +153,28 @@ impl CopyRows<'_> {
 
 impl Work for Clean<'_> {
     fn operations(&self) -> usize {
-        4 * writes_per_key(self.0)
+        4 * writes_per_key(self.table)
     }
 
     fn is_serial(&self) -> bool {
-        self.0.replicated
+        self.table.replicated
     }
 
     fn sibling(&self, task: &Task) -> Option<Vec<u8>> {
         let (name, rest) = layout::split(&task.key)?;
-        let may_move = self.0.has_stale_rows() && rest.starts_with(SHADOWS.as_bytes());
+        let may_move = self.table.has_stale_rows() && rest.starts_with(SHADOWS.as_bytes());
         may_move.then(|| sibling(name, ROWS, &task.key))
     }
 
     async fn commit(&self, mut step: Step<'_>) -> Result<Rejections, Error> {
-        check_current(&step, self.0)?;
+        check_current(&step, self.table)?;
         let work = |batch: &mut Batch| {
             batch.validate(&step.descriptor_key);
             step.tasks.iter().try_for_each(|task| match self.sibling(task) {
-                Some(row) if batch.stored(&row).is_some_and(|it| shadow::is_stale(self.0, it)) => {
-                    shadow::settle(batch, self.0, &row)
+                Some(row)
+                    if batch.stored(&row).is_some_and(|it| shadow::is_stale(self.table, it)) =>
+                {
+                    shadow::settle(batch, self.table, &row)
                 }
                 // A row never becomes stale again, so it need not be validated.
                 _ => batch.write(&task.key, None),
@@ -177,9 +183,11 @@ impl Work for Clean<'_> {
         let (cleaned, transact) = step.batch.run(step.tables, work).await?;
         cleaned?;
         if step.batch.writes_copies {
-            return step.tables.client.forced().commit(transact).await.map(|_| vec![]);
+            return step.tables.client.commit_for(self.payer, transact).await.map(|_| vec![]);
         }
-        step.tables.commit_step(step.shard, JobStep { transact, ..JobStep::default() }).await?;
+        step.tables
+            .commit_step(step.shard, JobStep { transact, payer: self.payer, ..JobStep::default() })
+            .await?;
         Ok(vec![])
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;
 use aspen_core::function::Manifest;
-use aspen_core::ids::{ComponentHash, Name};
+use aspen_core::ids::{ComponentHash, Name, Owner};
 use aspen_core::key::{KeyRange, escape};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask};
@@ -354,10 +354,10 @@ impl Runner<'_> {
     }
 
     async fn delete(&mut self, table: &Descriptor, range: KeyRange) -> Result<(), Error> {
+        let work = Clean { table, payer: self.job.owner };
         let mut scan = self.scan(range).await?;
         while let Some(keys) = next_chunk(&mut scan, CHUNK_KEYS_MAX).await? {
-            let rejected =
-                self.tables.rewrite(&table.name, &Clean(table), tasks(&keys)).await?.pop();
+            let rejected = self.tables.rewrite(&table.name, &work, tasks(&keys)).await?.pop();
             if let Some((_, error)) = rejected {
                 return Err(error.into());
             }
@@ -373,11 +373,12 @@ impl Runner<'_> {
         let (_, _, staging) = deployment(&self.job.spec)?;
         let alias = &staging;
         let removes_markers = keys == MARKERS;
+        let payer = self.job.owner;
         let mut count = 0;
         for table in &self.descriptors.clone() {
             let schema = schemas.iter().find(|schema| schema.name == table.name);
             let Some((target, schema)) = table.target.as_deref().zip(schema) else { continue };
-            let work = CopyRows { table, target, alias, schema, removes_markers, deadline };
+            let work = CopyRows { table, target, alias, schema, removes_markers, deadline, payer };
             let mut range = part(table, keys);
             if let Some(cursor) = self.job.cursor.as_ref().filter(|_| !removes_markers) {
                 range.start = KeyRange::all().after(cursor).start.max(range.start);
@@ -518,7 +519,10 @@ impl Runner<'_> {
         let checks_quotas = next.iter().any(|table| self.descriptor(&table.name).is_none());
         let transact =
             if next.is_empty() { Default::default() } else { transaction.build()?.into() };
-        let step = JobStep { job: Some(job.clone()), transact, checks_quotas };
+        // A step that ends a pause of writes must not wait for a budget.
+        let is_pausing = matches!(self.job.phase, JobPhase::Draining | JobPhase::Switching);
+        let payer = if is_pausing { Owner::ADMIN } else { job.owner };
+        let step = JobStep { job: Some(job.clone()), transact, checks_quotas, payer };
         self.tables.commit_step(Job::SHARD, step).await.map_err(over_quota)?;
         self.job = Job { revision: job.revision + 1, ..job };
         self.descriptors.retain(|table| next.iter().all(|it| it.name != table.name));

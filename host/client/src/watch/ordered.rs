@@ -62,7 +62,8 @@ pub struct OrderedWatch {
 impl Client {
     /// Like [`Self::watch`], but delivers changes in consistent batches. Starting from a timestamp
     /// delivers exactly the changes after it. Use the timestamp of a scan with
-    /// [`crate::ReadAt::Time`], or of an earlier watch's last batch.
+    /// [`crate::ReadAt::Time`], or of an earlier watch's last batch. [`WatchFrom::Start`] is the
+    /// earliest time after which every shard has retained its changes.
     ///
     /// # Errors
     /// `Compacted` if the requested history is no longer retained.

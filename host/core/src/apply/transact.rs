@@ -161,6 +161,7 @@ fn check_leases(
     }
     check_grants(resident, owner, granted)?;
     if !owner.is_admin() && !revoked.is_empty() {
+        resident.change_log.check_rate(owner, context.time).map_or(Ok(()), Err)?;
         check_revoked(leases, &revoked, operations)?;
     }
     let full =

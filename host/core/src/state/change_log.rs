@@ -188,8 +188,19 @@ impl ChangeLog {
     /// Returns a refusal if `owner` is ahead of its rate by more than its share.
     pub(crate) fn check_rate(&self, owner: Owner, now: Timestamp) -> Option<Refusal> {
         let bucket = self.buckets.get(&owner).filter(|_| self.retention.is_on())?;
-        let share = self.metered_max() / SHARE_DIVISOR as u64;
-        (bucket.level(now) > share).then_some(Refusal::ChangeRate { budget: bucket.budget.get() })
+        (bucket.level(now) > self.share())
+            .then_some(Refusal::ChangeRate { budget: bucket.budget.get() })
+    }
+
+    /// Returns the tenants that have used half of their share. The leader delays their requests,
+    /// so that they rarely reach the refusal.
+    pub fn tenants_to_throttle(&self, now: Timestamp) -> Vec<Owner> {
+        let ahead = self.buckets.iter().filter(|(_, it)| it.level(now) > self.share() / 2);
+        ahead.filter(|_| self.retention.is_on()).map(|(owner, _)| *owner).collect()
+    }
+
+    fn share(&self) -> u64 {
+        self.metered_max() / SHARE_DIVISOR as u64
     }
 
     fn metered_max(&self) -> u64 {
@@ -267,6 +278,9 @@ impl ChangeLog {
     pub fn retain(&mut self, retention: Retention, revision: Revision, now: Timestamp) {
         let was_on = self.is_on();
         self.retention = retention;
+        // A level that the old size allowed could take hours to drain.
+        let most = self.share() / 2;
+        self.buckets.values_mut().for_each(|bucket| bucket.level = bucket.level.min(most));
         if !(was_on && self.is_on()) {
             self.begin_after(revision, now);
         }

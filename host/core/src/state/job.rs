@@ -118,6 +118,8 @@ pub struct JobStep {
     pub transact: Transact,
     /// False for the steps that must succeed, such as those that free space.
     pub checks_quotas: bool,
+    /// The principal whose budget pays for the step.
+    pub payer: Owner,
 }
 
 impl Job {

@@ -263,7 +263,7 @@ impl LastRun {
             self.ended,
             Ok(CallEndKind::Faulted(GuestFault::SchemaChanging | GuestFault::Table))
                 | Err(OverQuota { .. } | OverShare { .. } | TooManyLeases | TooManyTimers)
-                | Err(DiskFull)
+                | Err(DiskFull | Refusal::ChangeRate { .. })
         )
     }
 

@@ -210,7 +210,10 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Scan(scan), vec!["read:p/*", "read:r"]),
         (Request::OpenView { shard, range: range.clone() }, vec!["read:p/*"]),
         (Request::CloseView { view: ViewId::new(3) }, vec![]),
-        (Request::CrossShard { shard, request, transact: transact() }, OF_TRANSACT.to_vec()),
+        (
+            Request::CrossShard { shard, request, transact: transact(), payer: Default::default() },
+            OF_TRANSACT.to_vec(),
+        ),
         (
             Request::CrossShardCall { shard, request, call: call("shop", vec![]) },
             vec!["call:shop:sell"],

@@ -100,6 +100,13 @@ impl Grants {
         held.list.principals.iter().filter_map(counts).collect()
     }
 
+    /// Returns a tenant's account, if it has a budget.
+    pub fn budgeted(&self, owner: Owner) -> Option<Arc<Account>> {
+        let held = self.held.borrow();
+        let account = &held.by_key.values().find(|client| client.owner == owner)?.account;
+        account.meter.budget.map(|_| account.clone())
+    }
+
     /// Returns the budgets of the tenants that have one.
     pub fn tenant_budgets(&self) -> BTreeMap<Owner, NonZeroU32> {
         let held = self.held.borrow();

@@ -1,4 +1,5 @@
-//! Copies the tenants' budgets from the access list to each shard, whose change log meters them.
+//! Copies the tenants' budgets from the access list to each shard, whose change log meters them,
+//! and applies backpressure to the tenants that are ahead of their rate.
 //!
 //! Guarantees that the access list affects retention only through the log. Out of scope: the
 //! metering itself (`aspen_core::state::ChangeLog`).
@@ -12,6 +13,7 @@ use aspen_core::ids::{Caller, Owner, ShardId};
 use tokio::time::{Instant, sleep_until};
 
 use crate::access::control::AccessControl;
+use crate::access::grants::Grants;
 use crate::limits::METERING_INTERVAL;
 use crate::replica::Replica;
 use crate::replication::ShardJobs;
@@ -33,15 +35,26 @@ pub async fn replicate_budgets(access: Weak<AccessControl>) {
         let budgets = Arc::new(access.grants.tenant_budgets());
         for replica in access.node.replicas().filter(|it| it.id != ShardId::SYSTEM) {
             if access.node.serves(replica.id) && !jobs.is_busy(replica.id) {
-                jobs.start(replica.id, update(replica, budgets.clone()));
+                jobs.start(replica.id, update(replica, access.grants.clone(), budgets.clone()));
             }
         }
     }
 }
 
-async fn update(replica: Arc<Replica>, wanted: Arc<BTreeMap<Owner, NonZeroU32>>) {
-    let stored = replica.reader.inspect(|_, resident, _| Ok(resident.change_log.budgets())).await;
-    if stored.is_ok_and(|stored| stored != *wanted) && replica.has_quorum() {
+async fn update(
+    replica: Arc<Replica>,
+    grants: Arc<Grants>,
+    wanted: Arc<BTreeMap<Owner, NonZeroU32>>,
+) {
+    let now = replica.now();
+    let read = replica.reader.inspect(move |_, resident, _| {
+        Ok((resident.change_log.budgets(), resident.change_log.tenants_to_throttle(now)))
+    });
+    let Ok((stored, ahead)) = read.await else { return };
+    for account in ahead.into_iter().filter_map(|owner| grants.budgeted(owner)) {
+        account.meter.pause(2 * METERING_INTERVAL);
+    }
+    if stored != *wanted && replica.has_quorum() {
         let command = Command::MeterChanges(Arc::unwrap_or_clone(wanted));
         // After a failure, this leader or the next one tries again.
         let _ = replica.propose(replica.encoded_entry(Caller::LOCAL, None, command)).await;

@@ -60,6 +60,8 @@ pub struct Sender<'a> {
     pub grant: &'a Grant,
     /// The client's permissions and account, or `None` if the sender is a node or its operator.
     pub client: Option<&'a KnownClient>,
+    /// The tenant with a budget whose job the request belongs to.
+    pub payer: Option<Owner>,
     /// The idempotency key of the request.
     pub claim: Option<Arc<Claim>>,
     /// The layout by which the client routed the request.
@@ -72,7 +74,7 @@ impl<'a> Sender<'a> {
     }
 
     pub fn owner(&self) -> Owner {
-        self.client.map_or(Owner::ADMIN, |client| client.owner)
+        self.client.map(|client| client.owner).or(self.payer).unwrap_or(Owner::ADMIN)
     }
 
     /// Returns the tenant to record in the entry for `command`.

@@ -207,6 +207,14 @@ impl Meter {
         }
     }
 
+    /// Admits no request for at least this long.
+    pub fn pause(&self, time: Duration) {
+        let mut usage = self.usage();
+        usage.fill(self.budget);
+        let debt = f64::from(self.budget.map_or(0, NonZeroU32::get)) * time.as_secs_f64();
+        usage.bucket.iter_mut().for_each(|(left, _)| *left = left.min(-debt));
+    }
+
     /// Refunds the units charged for a request that another budget rejected.
     pub fn refund(&self, units: u64) {
         let mut usage = self.usage();
@@ -328,6 +336,15 @@ mod tests {
         let responses = join_all((0..1_000).map(expensive)).await;
         assert!(responses.iter().flatten().count() <= 12);
         assert!(matches!(responses[999], Err(ErrorReply::OverBudget { wait_ms: 20_000.. })));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pauses_delay_requests_but_do_not_add_up() {
+        let meter = meter(100);
+        let started = Instant::now();
+        (0..9).for_each(|_| meter.pause(Duration::from_millis(500)));
+        meter.admit(1).await.unwrap();
+        assert!(started.elapsed().as_millis().abs_diff(500) < 5, "{:?}", started.elapsed());
     }
 
     #[test]

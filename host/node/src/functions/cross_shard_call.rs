@@ -66,7 +66,7 @@ struct Requests<'a> {
 pub async fn transact_cross_shard(
     runner: &Arc<FunctionRunner>,
     sender: &Sender<'_>,
-    request::CrossShard { shard, request, transact }: request::CrossShard,
+    request::CrossShard { shard, request, transact, .. }: request::CrossShard,
 ) -> Response {
     let replica = local_leader(&runner.node, shard)?;
     let batch = Requests::new(runner, &replica, sender.owner(), sender.layout, true);

@@ -112,9 +112,18 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
     // A request with an idempotency key is never part of a larger batch.
     let claim = take_claim(&features.access, &mut requests[0].0, client);
     let first = &requests[0].0;
+    let payer = match first.payer().filter(|_| client.is_none()) {
+        Some(payer) if let Some(account) = features.access.grants.budgeted(payer) => {
+            if let Err(error) = account.meter.admit(cost::before(first, body.len())).await {
+                return reject(&features.node, error);
+            }
+            Some(payer)
+        }
+        _ => None,
+    };
     let mut batch = Batch {
         features,
-        sender: Sender { origin, grant, client, claim, layout },
+        sender: Sender { origin, grant, client, payer, claim, layout },
         time,
         shard: first.shard(),
         is_mutation: first.is_mutation(),

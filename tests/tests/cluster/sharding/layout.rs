@@ -97,7 +97,12 @@ async fn retried_write_keeps_its_outcome_under_any_layout() {
         Call::new(keys[0].clone(), "absent".parse().unwrap(), "f".into(), Default::default());
     let requests = [
         Request::Write { shard: SHARD, request: Some(id(1)), command },
-        Request::CrossShard { shard: SHARD, request: id(3), transact: Transact::writes(sets) },
+        Request::CrossShard {
+            shard: SHARD,
+            request: id(3),
+            transact: Transact::writes(sets),
+            payer: Default::default(),
+        },
         Request::CrossShardCall { shard: SHARD, request: id(5), call },
     ];
     let refused = Outcome::Refused(Refusal::WrongLayout { current: CURRENT });
