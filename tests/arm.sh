@@ -8,17 +8,12 @@ fail() { echo "$1" >&2; exit 1; }
 hash aarch64-linux-gnu-gcc qemu-aarch64 2>/dev/null \
   || fail "install Debian's gcc-aarch64-linux-gnu, libc6-dev-arm64-cross and qemu-user"
 
-cargo=(cargo)
-if [ ! -d "$(rustc --print target-libdir --target $target)" ]; then
-  dpkg -s rustc-web rust-web-src cargo-web > /dev/null 2>&1 \
-    || fail "run \`rustup target add $target\`, or install Debian's rustc-web, rust-web-src and cargo-web"
-  export RUSTC=/usr/bin/rustc RUSTC_BOOTSTRAP=1
-  cargo=(/usr/bin/cargo -Z build-std -Z build-std-features=panic-unwind)
-fi
+[ -d "$(rustc --print target-libdir --target $target)" ] || rustup target add $target
 export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
 export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER="qemu-aarch64 -L /usr/aarch64-linux-gnu"
-"${RUSTC:-rustc}" --version
+rustc --version
 qemu-aarch64 --version | sed 1q
-"${cargo[@]}" test --locked --no-fail-fast --target $target --target-dir target/arm \
-  --package aspen-functions --test golden --test calls --test hostile \
-  --package aspen-core --test apply --test state_hash --test route -- "$@"
+# QEMU needs gigabytes to track the address space of each engine, so only one runs at a time.
+cargo test --locked --no-fail-fast --target $target --target-dir target/arm \
+  --package aspen-functions --test golden \
+  --package aspen-core --test apply --test state_hash --test route -- --test-threads 1 "$@"

@@ -36,7 +36,12 @@ class Aspen(stores.Aspen):
         return version, rows, size
 
     def flush(self):
-        self.wait("the memtables to be flushed", lambda: self.memtable_bytes() < 2**20, 600)
+        def is_flushed():
+            # Each poll costs the server a handshake, which would count as part of an import.
+            time.sleep(3)
+            return self.memtable_bytes() < 2**20
+
+        self.wait("the memtables to be flushed", is_flushed, 600)
 
     def memtable_bytes(self):
         metrics = run(self.options.aspen, "--connect", self.address(), "cluster", "metrics")

@@ -337,7 +337,7 @@ fn simulation_finds_every_injected_bug() {
 fn conditions(bug: Bug) -> &'static str {
     match bug {
         Bug::GuessedRevision | Bug::EarlyCallTime => STAMPS,
-        Bug::EarlyBackfill | Bug::BlindBackfill | Bug::DeclaredIndexes => TABLES,
+        Bug::EarlyBackfill | Bug::BlindBackfill | Bug::WideGap | Bug::DeclaredIndexes => TABLES,
         Bug::UndrainedSwitch | Bug::UnpausedSwitch | Bug::UnvalidatedSwitch => TABLES,
         Bug::UnreplicatedDelete => TABLES,
         Bug::EarlySnapshot | Bug::SnapshotIgnoresLocks => QUERIES,

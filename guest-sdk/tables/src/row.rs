@@ -14,7 +14,7 @@ use crate::error::TableError;
 use crate::error::TableErrorKind::{Corrupt, Invalid, Schema};
 use crate::limits::ROW_BYTES_MAX;
 use crate::schema::{Encoding, Field, position};
-use crate::types::list;
+use crate::types::{Type, list};
 use crate::value::{Value, count_values};
 
 /// The first bytes of CBOR arrays and maps.
@@ -92,6 +92,11 @@ impl Values {
         Ok(values)
     }
 
+    /// Returns the approximate size of the stored row, in bytes.
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.spans.len()
     }
@@ -110,7 +115,11 @@ impl Values {
     }
 
     fn decode(&self, at: usize, field: &Field) -> Value {
-        field.ty.take(&mut self.encoded(at)).expect("the value has been checked")
+        let mut encoded = self.encoded(at);
+        // These are the usual types of keys, and need no conversion.
+        let is_plain = field.ty.integers().is_some() || matches!(field.ty, Type::String);
+        let value = if is_plain { Value::take(&mut encoded) } else { field.ty.take(&mut encoded) };
+        value.expect("the value has been checked")
     }
 
     fn set(&mut self, at: usize, field: &Field, value: &Value) {
@@ -191,6 +200,19 @@ impl<'a> Row<'a> {
             epoch_of(bytes).is_some_and(|it| (table.since..=table.epoch).contains(&it));
         let values = stored_values(&table.fields, bytes).filter(|_| is_current);
         Ok(Self { table, values: values.ok_or_else(|| corrupt(table))? })
+    }
+
+    /// Detaches the row from its descriptor.
+    pub fn into_values(self) -> Values {
+        self.values
+    }
+
+    /// The inverse of [`Self::into_values`], for that or a later descriptor of the same version.
+    ///
+    /// # Errors
+    /// `Invalid` if the table has gained a field without a default.
+    pub fn from_values(table: &'a Descriptor, values: Values) -> Result<Self, TableError> {
+        Ok(Self { table, values: values.with_defaults(&table.fields)? })
     }
 
     /// Returns the stored representation.

@@ -62,8 +62,10 @@ pub fn rescale(number: Decimal, precision: u8, scale: u8) -> Result<Decimal, Tab
 /// # Errors
 /// `Invalid` if the text is malformed, and as for [`to_micros`].
 pub fn parse_timestamp(text: &str) -> Result<Timestamp, TableError> {
-    let parse = |minutes| DateTime::parse_from_rfc3339(&[text, minutes].concat()).ok();
-    let time = (text.len() <= TEXT_BYTES_MAX).then(|| parse("").or_else(|| parse(":00"))).flatten();
+    let parse = |text: &str| DateTime::parse_from_rfc3339(text).ok();
+    let time = (text.len() <= TEXT_BYTES_MAX)
+        .then(|| parse(text).or_else(|| parse(&[text, ":00"].concat())))
+        .flatten();
     let time = time.ok_or_else(|| expected("a timestamp such as 2030-01-31T08:00:00Z", text))?;
     let fraction = text.split_once('.').map_or("", |(_, rest)| rest).bytes();
     if fraction.take_while(u8::is_ascii_digit).skip(6).any(|digit| digit != b'0') {

@@ -200,6 +200,7 @@ impl Type {
         match (self, &mut *value) {
             (Self::Bool, Value::Bool(_)) | (Self::Option(_), Value::Null) => {}
             (Self::String, Value::Text(_)) | (Self::Bytes, Value::Bytes(_)) => {}
+            (_, Value::Integer(it)) if self.integers().is_some_and(|all| all.contains(it)) => {}
             (Self::Option(inner), value) => inner.conform(value)?,
             (Self::Enum(cases), Value::Text(name)) if cases.contains(name) => {}
             (Self::Variant(cases), Value::Text(name)) if cases.get(name) == Some(&None) => {}

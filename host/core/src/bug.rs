@@ -288,10 +288,12 @@ pub enum Bug {
     UnthrottledWriters,
     /// The changes that a reshard holds raise the size limit of the Raft log.
     HoldExtendsLog,
+    /// Apply takes the key that ends an empty range of the state file to be absent too.
+    WideGap,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 133] = [
+    pub const ALL: [Bug; 134] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -425,6 +427,7 @@ impl Bug {
         Bug::OverlappingRuns,
         Bug::UnthrottledWriters,
         Bug::HoldExtendsLog,
+        Bug::WideGap,
     ];
 
     /// Returns the name that the simulation's options use.

@@ -16,6 +16,10 @@ pub const VALUE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of reads and writes, combined, in one transaction or call.
 pub const TXN_OPS_MAX: usize = 1024;
 
+/// Replaces [`TXN_OPS_MAX`] for a transaction that only checks and sets the keys of tables, as an
+/// import does. Applying this many takes a few milliseconds, and amortizes the round trip.
+pub const BULK_OPS_MAX: usize = 4096;
+
 /// Maximum total size of the keys and values in a transaction or in a call's write set: 4 MiB. Even
 /// with framing overhead, this fits easily in an 8 MiB network frame.
 pub const TXN_BYTES_MAX: usize = 4 << 20;
@@ -402,10 +406,9 @@ pub const REPLICATION_FACTORS: [u8; 3] = [1, 3, 5];
 /// The default replication factor.
 pub const REPLICATION_FACTOR_DEFAULT: u8 = 3;
 
-const _: () = assert!(TXN_BYTES_MAX + 2 * TXN_OPS_MAX * 64 <= ENTRY_BYTES_MAX);
+const _: () = assert!(TXN_BYTES_MAX + BULK_OPS_MAX * 64 <= ENTRY_BYTES_MAX);
 const _: () = assert!(COMPONENT_BYTES_MAX + 4096 <= ENTRY_BYTES_MAX);
-const _: () =
-    assert!(TXN_BYTES_MAX + 2 * TXN_OPS_MAX * CHANGE_OVERHEAD_BYTES <= CHANGE_SET_BYTES_MAX);
+const _: () = assert!(TXN_BYTES_MAX + BULK_OPS_MAX * CHANGE_OVERHEAD_BYTES <= CHANGE_SET_BYTES_MAX);
 const _: () = assert!(
     (EXPIRE_KEYS_MAX + LEASE_KEYS_MAX) * (KEY_BYTES_MAX + CHANGE_OVERHEAD_BYTES)
         <= CHANGE_SET_BYTES_MAX

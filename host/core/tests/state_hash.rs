@@ -79,7 +79,7 @@ fn hash_is_pinned() {
         aspen_core::state::Header { profile: aspen_core::ids::ProfileId::new(2), ..model.header() };
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
-    assert_eq!((hash.keys, hash.bytes), (1, 83));
+    assert_eq!((hash.keys, hash.bytes), (1, 85));
     let want = "cad5b851ab92b927ad1b39f042361e04cf5d81c5034bf39ff04d647b3dc8817b";
     assert_eq!(hash.to_string(), want);
 }

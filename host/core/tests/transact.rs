@@ -443,3 +443,14 @@ fn key_may_contain_any_byte() {
     shard.transact(vec![], vec![WriteOp::set(all, value_of(""))]);
     assert_eq!(shard.model.header().keys, 257);
 }
+
+#[test]
+fn only_sets_of_table_keys_may_exceed_the_operation_limit() {
+    let rows = |count| (0..count).map(|number| set(&format!("@table/t/row/{number}"), ""));
+    let most = aspen_core::limits::BULK_OPS_MAX;
+    assert_eq!(shard::versions(Shard::new().transact(vec![], rows(most).collect())).len(), most);
+    assert!(Transact::writes(rows(most + 1)).check().is_err());
+    for other in [set("plain", ""), delete("@table/t/row/0")] {
+        assert!(Transact::writes(rows(most - 1).chain([other])).check().is_err());
+    }
+}

@@ -304,8 +304,12 @@ pub const PREFETCH_BYTES_MAX: usize = 1 << 20;
 /// limit is higher than the number of aliases expected to be in use at one time.
 pub const ALIAS_CACHE_MAX: usize = 1024;
 
-/// Maximum number of absent keys that an apply batch remembers: the inserts of several full calls.
-pub const ABSENT_KEYS_MAX: usize = 4096;
+/// Maximum number of empty ranges that an apply batch remembers: the inserts of several full calls.
+pub const GAPS_MAX: usize = 4096;
+
+/// Size above which an entry is prefetched only from a slow disk. Such an entry has a few large
+/// values, or the new rows of an import.
+pub const PREFETCH_ENTRY_BYTES_MAX: usize = 128 << 10;
 
 /// Maximum number of digests kept in memory per shard. This covers two seconds of entries at the
 /// highest measured write rate, so a check that runs every second can identify the exact entry at

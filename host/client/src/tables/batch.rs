@@ -4,15 +4,18 @@
 //! those keys, so many rows need only two or three round trips. Guarantees that the transaction
 //! validates everything that the result was computed from.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::key::{Key, Value};
 use aspen_core::placement::{is_change_marker, is_descriptor_key};
-use aspen_core::transaction::{Transact, TransactionBuilder};
+use aspen_core::transaction::{Read, Transact, WriteOp};
 use aspen_core::view::Record;
 use aspen_tables::TableError;
+use aspen_tables::TableErrorKind::Invalid;
 use aspen_tables::layout::Cell;
 use aspen_tables::store::Store;
+use indexmap::IndexMap;
 
 use super::replicated::copy_of;
 use crate::error::Error;
@@ -27,9 +30,15 @@ pub(super) struct Batch {
     /// one exists.
     pub assumes_absent: bool,
     records: BTreeMap<Vec<u8>, Option<Record>>,
-    writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// The keys that the work has read.
-    reads: BTreeSet<Vec<u8>>,
+    /// The keys that the work has read or written.
+    used: IndexMap<Key, Access, foldhash::fast::RandomState>,
+}
+
+#[derive(Default)]
+struct Access {
+    is_read: bool,
+    /// The last write, which is a delete if it has no value.
+    written: Option<Option<Value>>,
 }
 
 impl Batch {
@@ -62,41 +71,59 @@ impl Batch {
         work: impl Fn(&mut Batch) -> T,
     ) -> Result<(T, Transact), Error> {
         let result = loop {
-            self.reads.clear();
-            self.writes.clear();
+            self.used.clear();
             let result = work(self);
-            let is_missing =
-                |key: &&Vec<u8>| !self.assumes_absent && !self.records.contains_key(*key);
-            let missing: Vec<_> = self.reads.iter().filter(is_missing).cloned().collect();
+            let reads = self.used.iter().filter(|(_, it)| it.is_read && !self.assumes_absent);
+            let reads = reads.map(|(key, _)| key.as_bytes());
+            let missing =
+                Vec::from_iter(reads.filter(|key| !self.records.contains_key(*key)).map(Vec::from));
             if missing.is_empty() {
                 break result;
             }
             self.fetch(tables, missing).await?;
         };
-        let mut transaction = TransactionBuilder::new();
-        for key in &self.reads {
-            let record = self.records.get(key).unwrap_or(&None);
+        let mut used = Vec::from_iter(std::mem::take(&mut self.used));
+        used.sort_by(|(one, _), (other, _)| one.cmp(other));
+        let mut reads = Vec::with_capacity(used.len());
+        let mut then = Vec::with_capacity(used.len());
+        for (key, Access { is_read, written }) in used {
+            let record = self.records.get(key.as_bytes()).unwrap_or(&None);
             // A marker that was found is written again. Validating it would let a frequently
             // written row starve the job.
-            let is_marker = record.is_some() && is_change_marker(key);
-            if !is_marker && (is_descriptor_key(key) || !is_injected(Bug::BlindBackfill)) {
-                transaction = transaction.read(key, record);
+            let is_marker = record.is_some() && is_change_marker(key.as_bytes());
+            let is_blind = is_injected(Bug::BlindBackfill) && !is_descriptor_key(key.as_bytes());
+            if is_read && !is_marker && !is_blind {
+                reads.push(Read::key(key.clone(), record));
+            }
+            match written {
+                Some(Some(value)) => then.push(WriteOp::set(key, value).into()),
+                Some(None) => then.push(WriteOp::Delete { key }.into()),
+                None => {}
             }
         }
-        for (key, value) in std::mem::take(&mut self.writes) {
-            transaction = match value {
-                Some(value) => transaction.write(key, value),
-                None => transaction.delete(key),
-            };
-        }
-        Ok((result, transaction.build()?.into()))
+        let transact = Transact { reads, then, ..Transact::default() };
+        transact.check()?;
+        Ok((result, transact))
     }
 
-    /// Makes the transaction depend on a key.
+    /// Makes the transaction depend on a key. An invalid key never exists, so it needs no check.
     pub fn validate(&mut self, key: &[u8]) {
-        if !self.reads.contains(key) {
-            self.reads.insert(key.into());
+        if let Ok(access) = self.access(key) {
+            access.is_read = true;
         }
+    }
+
+    /// Reserves memory for this many keys.
+    pub fn reserve(&mut self, keys: usize) {
+        self.used.reserve(keys);
+    }
+
+    fn access(&mut self, key: &[u8]) -> Result<&mut Access, TableError> {
+        if let Some(at) = self.used.get_index_of(key) {
+            return Ok(&mut self.used[at]);
+        }
+        let key = Key::new(key).map_err(|error| Invalid.error(error.to_string()))?;
+        Ok(self.used.entry(key).or_default())
     }
 }
 
@@ -105,20 +132,23 @@ impl Store for Batch {
     const CELL: Cell = Cell::Clients;
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
-        if let Some(written) = self.writes.get(key) {
-            return Ok(written.clone());
+        let access = self.access(key)?;
+        if let Some(written) = &access.written {
+            return Ok(written.as_ref().map(|value| value.as_bytes().into()));
         }
-        self.validate(key);
+        access.is_read = true;
         Ok(self.stored(key).map(Vec::from))
     }
 
     fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), TableError> {
+        let value =
+            value.map(Value::new).transpose().map_err(|error| Invalid.error(error.to_string()))?;
         if self.writes_copies
             && let Some(copy) = copy_of(key)
         {
-            self.writes.insert(copy, value.map(Vec::from));
+            self.access(&copy)?.written = Some(value.clone());
         }
-        self.writes.insert(key.into(), value.map(Vec::from));
+        self.access(key)?.written = Some(value);
         Ok(())
     }
 }

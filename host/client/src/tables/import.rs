@@ -3,14 +3,16 @@
 //! Guarantees that a row is stored only in the version that it was written for, and that an upsert
 //! changes only the fields that it names.
 
+use aspen_core::limits::BULK_OPS_MAX;
+use aspen_core::placement::tag;
 use aspen_tables::TableError;
 use aspen_tables::TableErrorKind::Invalid;
 use aspen_tables::descriptor::{Descriptor, TableState};
 use aspen_tables::guest::{decode_id, id_of};
 use aspen_tables::layout::{self, SEQUENCES};
-use aspen_tables::limits::FIELDS_MAX;
-use aspen_tables::row::Row;
-use aspen_tables::schema::Field;
+use aspen_tables::limits::{FIELDS_MAX, ROW_BYTES_MAX};
+use aspen_tables::row::{Row, Values};
+use aspen_tables::schema::{Field, IndexKind};
 use aspen_tables::shadow::load;
 use aspen_tables::store::Store;
 use aspen_tables::value::Value;
@@ -18,7 +20,7 @@ use aspen_tables::write::{duplicate, replace};
 
 use super::batch::Batch;
 use super::catalog::live;
-use super::rewrite::{Rejections, Step, Task, Work, writes_per_key};
+use super::rewrite::{Rejections, STEP_BYTES, Step, Task, Work, writes_per_key};
 use crate::error::{Error, ErrorKind};
 use crate::handles::Tables;
 
@@ -38,7 +40,7 @@ pub enum ImportMode {
 #[derive(Clone, Debug)]
 pub struct ImportRow {
     key: Vec<u8>,
-    stored: Vec<u8>,
+    values: Values,
     /// A bit for each field that the row names, by position.
     named: u64,
 }
@@ -49,6 +51,8 @@ struct Import<'a> {
     table: &'a Descriptor,
     rows: Vec<ImportRow>,
     mode: ImportMode,
+    /// True if each row and its index entries are on one shard.
+    is_local: bool,
 }
 
 impl ImportRow {
@@ -71,12 +75,19 @@ impl ImportRow {
         };
         let named = table.fields.iter().rfold(0, |bits, it| bits << 1 | u64::from(is_named(it)));
         let row = Row::new(table, fields)?;
-        Ok(Self { key: layout::row_key(&row)?, stored: row.encode()?, named })
+        let built = Self { key: layout::row_key(&row)?, values: row.into_values(), named };
+        if built.values.size() > ROW_BYTES_MAX / 2 {
+            built.row(table)?.encode()?;
+        }
+        Ok(built)
     }
 
-    /// Returns the row as it is stored.
-    pub fn stored(&self) -> &[u8] {
-        &self.stored
+    /// Returns the row, given the descriptor that it was built with or a later one of that version.
+    ///
+    /// # Errors
+    /// `Invalid` if the table has gained a field without a default.
+    pub fn row<'a>(&self, table: &'a Descriptor) -> Result<Row<'a>, TableError> {
+        Row::from_values(table, self.values.clone())
     }
 
     /// Returns a bit for each of the table's fields that the row names. The first field has the
@@ -129,10 +140,12 @@ impl Tables<'_> {
         mut rows: Vec<ImportRow>,
         mode: ImportMode,
     ) -> Result<Vec<(usize, TableError)>, Error> {
+        let spans_shards = table.replicated || table.indexes.iter().any(|it| it.index.global);
+        let is_local = !spans_shards || self.client.router().only().is_some();
         let keys = rows.iter_mut().map(|row| std::mem::take(&mut row.key));
         let tasks = keys.enumerate().map(|(position, key)| Task { position, key }).collect();
         let mut rejections =
-            self.rewrite(&table.name, &Import { table, rows, mode }, tasks).await?;
+            self.rewrite(&table.name, &Import { table, rows, mode, is_local }, tasks).await?;
         rejections.sort_by_key(|(position, _)| *position);
         Ok(rejections)
     }
@@ -161,6 +174,23 @@ impl Work for Import<'_> {
         (3 + 2 * self.table.indexes.len()) * writes_per_key(self.table)
     }
 
+    fn bulk_size(&self, tasks: &[Task]) -> Option<usize> {
+        let table = self.table;
+        let checked = table.indexes.iter().filter(|it| it.index.kind != IndexKind::Index).count();
+        let per_row = 1 + checked + (1 + table.indexes.len()) * writes_per_key(table);
+        let mut operations = 1;
+        let mut bytes = 0;
+        let mut last_tag = None;
+        let fitting = tasks.iter().take_while(|task| {
+            let tag = tag(&task.key);
+            // Each tag may have a sequence to check.
+            operations += per_row + usize::from(last_tag.replace(tag) != Some(tag));
+            bytes += task.key.len() + self.rows[task.position].values.size();
+            operations <= BULK_OPS_MAX && bytes <= STEP_BYTES
+        });
+        (self.is_local && table.state == TableState::Ready).then(|| fitting.count().max(1))
+    }
+
     fn is_serial(&self) -> bool {
         self.table.replicated
             || self.table.indexes.iter().any(|it| it.index.global && it.index.is_aggregate())
@@ -187,8 +217,16 @@ impl Work for Import<'_> {
         }
         let work = |batch: &mut Batch| {
             batch.validate(&step.descriptor_key);
-            let write = |task: &Task| Some((task.position, self.write(batch, table, task).err()?));
-            step.tasks.iter().filter_map(write).collect()
+            batch.reserve(step.tasks.len() + 2);
+            let mut rejections = vec![];
+            for tasks in step.tasks.chunk_by(|one, other| tag(&one.key) == tag(&other.key)) {
+                let mut has_sequence = true;
+                for task in tasks {
+                    let written = self.write(batch, table, task, &mut has_sequence);
+                    rejections.extend(written.err().map(|error| (task.position, error)));
+                }
+            }
+            rejections
         };
         let (rejections, transact) = step.batch.run(step.tables, work).await?;
         step.tables.client.forced().commit(transact).await.map(|_| rejections)
@@ -196,9 +234,16 @@ impl Work for Import<'_> {
 }
 
 impl Import<'_> {
-    fn write(&self, batch: &mut Batch, table: &Descriptor, task: &Task) -> Result<(), TableError> {
-        let ImportRow { stored, named, .. } = &self.rows[task.position];
-        let mut row = Row::decode(table, stored)?;
+    /// Writes one row. Clears `has_sequence` if its tag turns out to have none.
+    fn write(
+        &self,
+        batch: &mut Batch,
+        table: &Descriptor,
+        task: &Task,
+        has_sequence: &mut bool,
+    ) -> Result<(), TableError> {
+        let ImportRow { named, .. } = &self.rows[task.position];
+        let mut row = self.rows[task.position].row(table)?;
         let stored = batch.get(&task.key)?;
         if stored.is_some() && self.mode == ImportMode::Insert {
             return Err(duplicate(&row, None));
@@ -210,11 +255,15 @@ impl Import<'_> {
         }
         replace(batch, &task.key, before.as_ref(), Some(&row))?;
         // Keep the tag's sequence, if it has one, from returning this id later.
-        if let Some(id) = id_of(&row)
+        if *has_sequence
+            && let Some(id) = id_of(&row)
             && let Ok(key) = layout::primary_key(&table.name, SEQUENCES, [row.get(&table.key[0])])
-            && batch.get(&key)?.is_some_and(|last| decode_id(&last).is_ok_and(|last| last < id))
         {
-            batch.write(&key, Some(&Value::from(id).to_record()))?;
+            let last = batch.get(&key)?;
+            *has_sequence = last.is_some();
+            if last.is_some_and(|last| decode_id(&last).is_ok_and(|last| last < id)) {
+                batch.write(&key, Some(&Value::from(id).to_record()))?;
+            }
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ use crate::handles::Tables;
 
 /// Maximum size of the rows that one transaction replaces. The change log must be able to keep
 /// their previous values.
-const STEP_BYTES: usize = VALUE_BYTES_MAX;
+pub(super) const STEP_BYTES: usize = VALUE_BYTES_MAX;
 
 /// Maximum number of shards that are written concurrently.
 const CONCURRENT_SHARDS: usize = 8;
@@ -59,6 +59,11 @@ pub(super) trait Work: Sync {
 
     /// Returns the usual number of reads and writes per task.
     fn operations(&self) -> usize;
+
+    /// Returns how many of these tasks fit in one transaction if their keys are new.
+    fn bulk_size(&self, _tasks: &[Task]) -> Option<usize> {
+        None
+    }
 
     /// Returns true if transactions on different shards would conflict, or would each involve all
     /// shards.
@@ -137,13 +142,15 @@ impl ShardWriter<'_> {
     async fn run(&mut self, work: &impl Work) -> Result<(), Error> {
         use ErrorKind::{Conflict, FunctionError, FunctionFault, InvalidArgument};
         let initial = || Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
-        let largest = (TXN_OPS_MAX - 1) / work.operations();
-        let mut size = largest;
+        let usual = (TXN_OPS_MAX - 1) / work.operations();
+        let mut size = usize::MAX;
         let mut backoff = initial();
         let mut progressed = Instant::now();
         while self.done < self.tasks.len() && !work.is_over(self.rejections.len()) {
-            size = size.clamp(1, largest.min(self.tasks.len() - self.done));
-            let tasks = &self.tasks[self.done..][..size];
+            let rest = &self.tasks[self.done..];
+            let bulk = self.assumes_absent.then(|| work.bulk_size(rest)).flatten();
+            size = size.clamp(1, bulk.unwrap_or(usual).min(rest.len()));
+            let tasks = &rest[..size];
             let rejections = match self.step(work, tasks).await.map_err(|it| (it.kind(), it)) {
                 Ok(rejections) => rejections,
                 Err((Conflict, _)) if self.assumes_absent => {

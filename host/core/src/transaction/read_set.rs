@@ -137,6 +137,11 @@ pub fn check_read_set(reads: &[Read]) -> Result<(), Refusal> {
     if reads.len() > TXN_OPS_MAX {
         return Err(Refusal::TooManyReadsAndWrites { reads: reads.len() as u64, writes: 0 });
     }
+    check_read_contents(reads)
+}
+
+/// Like [`check_read_set`], for any number of reads.
+pub(super) fn check_read_contents(reads: &[Read]) -> Result<(), Refusal> {
     let bytes: usize = reads.iter().map(Read::bytes).sum();
     if bytes > READS_BYTES_MAX {
         return Err(Refusal::ReadsTooLarge { bytes: bytes as u64 });

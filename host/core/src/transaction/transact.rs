@@ -18,11 +18,11 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::key::Key;
-use crate::limits::{LEASE_TTL_MS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX};
-use crate::placement::is_change_marker;
+use crate::limits::{BULK_OPS_MAX, LEASE_TTL_MS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX};
+use crate::placement::{is_change_marker, is_table_key};
 use crate::refusal::Refusal;
 use crate::transaction::operation::{Expiry, Operation, WriteOp};
-use crate::transaction::read_set::{Read, check_read_set, read_keys};
+use crate::transaction::read_set::{Read, check_read_contents, read_keys};
 
 /// Runs `then` if every read is still valid. If any read is invalid, runs the optional `otherwise`
 /// branch.
@@ -63,7 +63,9 @@ impl Transact {
         let keys = self.operations().filter(|it| !is_get(it)).filter_map(Operation::key);
         let markers = || keys.filter(|key| is_change_marker(key.as_bytes())).count();
         // There is at most one marker per row.
-        if reads + writes > TXN_OPS_MAX && reads + writes - markers().min(writes / 2) > TXN_OPS_MAX
+        if reads + writes > TXN_OPS_MAX
+            && reads + writes - markers().min(writes / 2) > TXN_OPS_MAX
+            && !(reads + writes <= BULK_OPS_MAX && self.is_bulk())
         {
             let reads = reads as u64;
             let writes = writes as u64;
@@ -78,7 +80,16 @@ impl Transact {
         if let Some(ttl_ms) = ttls.find(|ttl_ms| !allowed.contains(ttl_ms)) {
             return Err(Refusal::TtlOutOfRange { ttl_ms });
         }
-        check_read_set(&self.reads)
+        check_read_contents(&self.reads)
+    }
+
+    fn is_bulk(&self) -> bool {
+        let is_plain_set = |operation: &Operation| {
+            matches!(operation, Operation::Write(WriteOp::Set { expiry: Expiry::Never, .. }))
+        };
+        self.reads.iter().all(|read| matches!(read, Read::Key { .. }))
+            && self.operations().all(is_plain_set)
+            && self.keys().all(|key| is_table_key(key.as_bytes()))
     }
 
     /// Returns the total size of the keys, values and operands, in bytes.

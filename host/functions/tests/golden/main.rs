@@ -54,7 +54,7 @@ use bytes::Bytes;
 use guest::Shard;
 
 /// The digest that replicas compare, after every call has been applied to an empty shard.
-const DIGEST: &str = "TBD";
+const DIGEST: &str = "1bf8c55c37dffe5c";
 
 /// A single call or a series of calls.
 pub struct Case {

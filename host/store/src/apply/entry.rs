@@ -13,6 +13,7 @@ use aspen_core::view::HostError;
 use openraft::EntryPayload;
 
 use crate::buffer::BufferedState;
+use crate::limits::PREFETCH_KEYS_MIN;
 use crate::types::{Proposal, RaftEntry, StoredMembership};
 
 /// Applies one Raft entry, calling `each` with the state and result after each Aspen entry in it.
@@ -39,6 +40,13 @@ pub fn apply_entry(
             let malformed = |error| HostError::new("decoding the entry", error);
             let mut prefetched = 0_usize;
             while let Some(entry) = entries.read().map_err(malformed)? {
+                if let Command::Transact(transact) = &entry.command
+                    && transact.then.len() >= PREFETCH_KEYS_MIN
+                {
+                    let keys = transact.then.iter().filter_map(|it| Some(it.key()?.as_bytes()));
+                    state.prefetch_records(&Vec::from_iter(keys));
+                    state.reserve(transact.then.len());
+                }
                 let is_call = matches!(entry.command, Command::Call(_) | Command::FireTimer(_));
                 let started = is_call.then(Instant::now);
                 let applied = aspen_core::apply::apply(state, functions, shard, entry)?;

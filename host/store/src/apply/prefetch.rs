@@ -9,7 +9,7 @@ use aspen_core::transaction::{Operation, Read, Transact};
 use openraft::EntryPayload;
 use openraft::storage::EntryResponder;
 
-use crate::limits::{PREFETCH_KEYS_MIN, SMALL_STATE_BYTES};
+use crate::limits::{PREFETCH_ENTRY_BYTES_MAX, PREFETCH_KEYS_MIN, SMALL_STATE_BYTES};
 use crate::replica::{MemoryView, Shared};
 use crate::types::{Proposal, TypeConfig};
 
@@ -23,6 +23,9 @@ pub fn missing_keys(shared: &Shared, entries: &[EntryResponder<TypeConfig>]) -> 
     }
     for (entry, _) in entries {
         let EntryPayload::Normal(Proposal(bytes)) = &entry.payload else { continue };
+        if bytes.len() > PREFETCH_ENTRY_BYTES_MAX && !is_slow {
+            continue;
+        }
         let mut entries = EntryReader::new(bytes);
         while let Ok(Some(entry)) = entries.read() {
             match &entry.command {

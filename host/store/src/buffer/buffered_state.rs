@@ -8,11 +8,12 @@
 //! sessions are then ahead of the published state and must not be used or flushed.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::{Change, ChangeSet};
 use aspen_core::digest::Digest;
 use aspen_core::ids::{ComponentHash, Name};
@@ -28,7 +29,7 @@ use super::overlay::{OverlayView, find};
 use super::read_latency::ReadLatency;
 use crate::error::{StoreError, state_error};
 use crate::limits::{
-    ABSENT_KEYS_MAX, ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, MEMTABLE_BYTES_MAX, RECORD_OVERHEAD_BYTES,
+    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, GAPS_MAX, MEMTABLE_BYTES_MAX, RECORD_OVERHEAD_BYTES,
     UNFLUSHED_CALL_TIME, UNFLUSHED_CALL_TIME_MAX, UNFLUSHED_CALL_TIME_PER_FLUSH,
     UNFLUSHED_CALL_TIME_PER_MIB, UNFLUSHED_MEMTABLES_MAX,
 };
@@ -49,9 +50,9 @@ pub struct BufferedState {
     latency: Arc<ReadLatency>,
     /// Records of the file, for keys that were in no memtable. Valid until a flush begins.
     pub prefetched: Memtable,
-    /// Keys that this batch has not found in the file. An insert looks its key up twice: to reject
-    /// a duplicate, and to assign a version.
-    absent: RefCell<BTreeSet<Key>>,
+    /// Ranges that this batch has found empty in the file, from an absent key to the next stored
+    /// one. An insert looks its key up twice, and adjacent inserts fall into the same gap.
+    gaps: RefCell<BTreeMap<Key, Option<Key>>>,
     /// The size of the state file's used pages.
     pub file_bytes: u64,
     batch: Memtable,
@@ -105,7 +106,7 @@ impl BufferedState {
             memory,
             latency,
             prefetched: Memtable::default(),
-            absent: RefCell::default(),
+            gaps: RefCell::default(),
             file_bytes: file.bytes().pages,
             batch: Memtable::default(),
             changes: vec![],
@@ -189,7 +190,7 @@ impl BufferedState {
 
     /// Starts a batch.
     pub fn begin(&mut self) {
-        self.absent.get_mut().clear();
+        self.gaps.get_mut().clear();
         self.below = self.live.lock().memtables();
     }
 
@@ -214,7 +215,7 @@ impl BufferedState {
 
     /// Commits a batch, making its changes visible.
     pub fn commit(&mut self) -> Result<(), HostError> {
-        self.absent.get_mut().clear();
+        self.gaps.get_mut().clear();
         if self.is_reading.take() {
             let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
             end.map_err(|error| HostError::new("committing a batch", error))?;
@@ -271,29 +272,35 @@ impl BufferedState {
     }
 
     /// Returns a record, and passes it to `on_miss` if it had to be read from the file.
-    fn read(
-        &self,
-        key: &Key,
-        on_miss: impl FnOnce(&Option<Record>),
-    ) -> Result<Option<Record>, HostError> {
-        if let Some(record) = self.read_cached(key) {
-            return Ok(record);
+    fn read(&self, key: &Key, on_miss: impl FnOnce(&Record)) -> Result<Option<Record>, HostError> {
+        let memtables = std::iter::once(&self.batch).chain(self.below.newest_first());
+        if let Some(record) = find(memtables, key) {
+            return Ok(record.clone());
         }
-        if self.absent.borrow().contains(key) {
+        if let Some((_, end)) = self.gaps.borrow().range::<Key, _>(..=key).next_back()
+            && end.as_ref().is_none_or(|end| key < end || is_injected(Bug::WideGap) && key == end)
+        {
             return Ok(None);
         }
-        let record = match self.prefetched.get(key) {
-            Some(record) => record.clone(),
-            None => self.file().and_then(|db| self.latency.measure(|| SqliteView(db).get(key)))?,
-        };
-        on_miss(&record);
-        Ok(record)
+        if let Some(record) = self.cache.get(key) {
+            return Ok(Some(record));
+        }
+        let record = self.prefetched.get(key).cloned().map_or_else(|| self.read_file(key), Ok)?;
+        Ok(record.inspect(on_miss))
     }
 
-    /// Searches the memtables and the record cache. An inner `None` means that the key was deleted.
-    fn read_cached(&self, key: &Key) -> Option<Option<Record>> {
-        let memtables = std::iter::once(&self.batch).chain(self.below.newest_first());
-        find(memtables, key).cloned().or_else(|| self.cache.get(key).map(Some))
+    fn read_file(&self, key: &Key) -> Result<Option<Record>, HostError> {
+        let file = SqliteView(self.file()?);
+        let next = match self.latency.measure(|| file.seek(key))? {
+            Ok(record) => return Ok(Some(record)),
+            Err(next) => next,
+        };
+        let mut gaps = self.gaps.borrow_mut();
+        if gaps.len() >= GAPS_MAX {
+            gaps.clear();
+        }
+        gaps.insert(key.clone(), next);
+        Ok(None)
     }
 
     fn write(&mut self, key: &Key, record: Option<Record>) {
@@ -317,16 +324,7 @@ impl BufferedState {
 
 impl View for BufferedState {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        self.read(key, |record| match record {
-            Some(record) => self.cache.insert(key, record),
-            None => {
-                let mut absent = self.absent.borrow_mut();
-                if absent.len() >= ABSENT_KEYS_MAX {
-                    absent.clear();
-                }
-                absent.insert(key.clone());
-            }
-        })
+        self.read(key, |record| self.cache.insert(key, record))
     }
 
     fn scan(

@@ -26,7 +26,7 @@ pub struct RecordCache {
 }
 
 struct SharedCache {
-    records: Cache<(u64, Key), Record, RecordBytes>,
+    records: Cache<(u64, Key), Record, RecordBytes, foldhash::quality::RandomState>,
     next_state: AtomicU64,
 }
 
@@ -37,7 +37,8 @@ impl RecordCache {
     /// Creates a cache with a memory limit of `bytes`, shared by all shards.
     pub fn new(bytes: u64) -> Self {
         // The estimate of the number of records only limits how finely the cache is sharded.
-        let records = Cache::with_weighter(1 << 15, bytes, RecordBytes);
+        let records =
+            Cache::with(1 << 15, bytes, RecordBytes, Default::default(), Default::default());
         Self { shared: Arc::new(SharedCache { records, next_state: AtomicU64::new(1) }), state: 0 }
     }
 

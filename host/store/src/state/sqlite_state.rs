@@ -274,7 +274,12 @@ impl SqliteState {
                 read_ahead(group.iter().map(|(key, _)| (*key).clone()).collect());
             }
             group.iter().for_each(|(_, record)| prefetch_value(record));
-            group.iter().for_each(|(key, record)| cache.update(key, record, *fills_cache));
+            // Keys that one commit has created are from a bulk load, which must not evict others.
+            let created = |at: usize| group.get(at)?.1.as_ref().filter(|it| it.version.get() == 1);
+            let ends = created(0).zip(created(size - 1));
+            let may_add =
+                *fills_cache && ends.is_none_or(|(a, b)| a.mod_revision != b.mod_revision);
+            group.iter().for_each(|(key, record)| cache.update(key, record, may_add));
             (!group.is_empty()).then_some(group)
         });
         records::write(&self.db, groups.flatten(), throttle)?;

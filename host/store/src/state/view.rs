@@ -18,6 +18,10 @@ use super::row::{blob, corrupt, first_row, number};
 const GET: &str = "SELECT key, value, version, create_revision, mod_revision, lease FROM \
     record WHERE key = ?1";
 
+/// Returns the key or its successor, whose value is not read.
+const SEEK: &str = "SELECT key, CASE WHEN key = ?1 THEN value END, version, create_revision, \
+    mod_revision, lease FROM record WHERE key >= ?1 ORDER BY key LIMIT 1";
+
 /// Every key sorts after the empty key, so the empty key serves as the start of a range with no
 /// lower bound.
 const SCANS: [&str; 2] = [
@@ -31,6 +35,17 @@ const SCANS: [&str; 2] = [
 pub struct SqliteView<'a>(pub &'a Connection);
 
 type RowResult<T> = Result<T, StateFileError>;
+
+impl SqliteView<'_> {
+    /// Returns a key's record or, if the key is absent, the next key.
+    pub fn seek(&self, key: &Key) -> Result<Result<Record, Option<Key>>, HostError> {
+        let found = first_row(self.0, SEEK, [key.as_bytes()], |row| match blob(row, 0)? {
+            found if found == key.as_bytes() => record(row).map(Ok),
+            next => Ok(Err(Some(Key::new(next).map_err(corrupt)?))),
+        });
+        Ok(found.map_err(|error| HostError::new("reading a key", error))?.unwrap_or(Err(None)))
+    }
+}
 
 impl View for SqliteView<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {

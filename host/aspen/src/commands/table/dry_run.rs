@@ -34,7 +34,7 @@ impl DryRun {
         let mut rejections = vec![];
         let mut valid = vec![];
         for (position, row) in rows.iter().enumerate() {
-            let row = Row::decode(table, row.stored())?;
+            let row = row.row(table)?;
             match claims(&row, mode) {
                 Ok(claims) => valid.push((position, row, claims)),
                 Err(error) => rejections.push((position, error)),

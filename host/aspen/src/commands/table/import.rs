@@ -62,7 +62,7 @@ pub struct Import {
 }
 
 /// Maximum number of rows per batch: enough for several full transactions on each shard.
-const BATCH_ROWS: usize = 4096;
+const BATCH_ROWS: usize = 4000;
 
 /// Size of the input at which a batch is full, which bounds the memory used.
 const BATCH_BYTES: usize = 4 << 20;

@@ -344,6 +344,17 @@ impl<R: BufRead> Records<R> {
     /// Reads more lines while a quoted cell is open. Returns false if a quote is misplaced.
     fn split_csv(&mut self, delimiter: u8) -> Result<bool, String> {
         let mut start = 0;
+        // Most lines have no quotes, and need not be copied byte by byte.
+        if !self.text.contains(&b'"') {
+            let line = self.text.strip_suffix(b"\r\n").or(self.text.strip_suffix(b"\n"));
+            let line = line.unwrap_or(&self.text);
+            self.unquoted.extend_from_slice(line);
+            for end in memchr::memchr_iter(delimiter, line).chain([line.len()]) {
+                self.cells.push((start..end, false));
+                start = end + 1;
+            }
+            return Ok(true);
+        }
         let mut state = State::Start;
         let mut is_valid = true;
         for at in 0.. {
@@ -420,8 +431,21 @@ fn parse_cells<'a, 't>(
     let mut fields = Vec::with_capacity(columns.len() + 1);
     for (column, cell) in columns.iter_mut().zip(cells) {
         if let Some(column) = column {
-            let value = column.parse(cell, null)?;
-            fields.push((&*column.field.name, value));
+            // Most cells are plain integers or text, which need none of the general rules.
+            let text = Some(cell.0).filter(|it| !it.is_empty() && *it != null);
+            match (&column.field.ty, text) {
+                (Type::String, Some(text)) => fields.push((&*column.field.name, text.into())),
+                (ty, Some(text))
+                    if ty.integers().is_some()
+                        && let Ok(number) = text.parse::<i64>() =>
+                {
+                    fields.push((&*column.field.name, Value::Integer(number.into())));
+                }
+                _ => {
+                    let value = column.parse(cell, null)?;
+                    fields.push((&*column.field.name, value));
+                }
+            }
         }
     }
     Ok(fields)
