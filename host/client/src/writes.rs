@@ -150,7 +150,7 @@ impl Client {
         let (shard, is_only) = self.home(&transact)?;
         transact.check()?;
         let mut request = if is_only {
-            let step = JobStep { job: None, transact, checks_quotas: true, payer };
+            let step = JobStep { transact, checks_quotas: true, payer, ..JobStep::default() };
             Request::Write { shard, request: None, command: Command::AdvanceJob(step.into()) }
         } else {
             Request::CrossShard { shard, request: RequestId::default(), transact, payer }

@@ -9,6 +9,7 @@ use crate::request::{Request, Response};
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::Fuel;
+use aspen_core::limits::{CHANGE_SET_BYTES_MAX, METERED_UNIT_BYTES};
 use aspen_core::transaction::{Operation, OperationResult, Read};
 
 /// Number of request or response bytes that cost one budget unit.
@@ -32,6 +33,9 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
     let (reads, operations): (&[Read], usize) = match request {
         Request::Get { keys, reads, .. } => (reads, keys.len()),
         Request::Scan(scan) => (&scan.reads, 0),
+        Request::Write { command: Command::AdvanceJob(step), .. } => {
+            (&step.transact.reads, step.transact.then.len())
+        }
         _ if let Some(it) = request.transact() => (&it.reads, it.operations().count()),
         _ => (request.call().map_or(&[], |call| &call.reads), 0),
     };
@@ -42,6 +46,9 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
         Request::OpenHistorical { .. }
         | Request::QueryHistorical { .. }
         | Request::ReplayCall { .. } => SEARCH_UNITS,
+        Request::Write { command: Command::AdvanceJob(step), .. } => {
+            step.deleted_bytes.min(CHANGE_SET_BYTES_MAX as u64) / METERED_UNIT_BYTES
+        }
         Request::Query(query) if query.cross_shard => SEARCH_UNITS,
         Request::Describe { .. } | Request::Components | Request::Timers { .. } => SEARCH_UNITS,
         Request::Write { command, .. } if command.deploys() => SEARCH_UNITS,

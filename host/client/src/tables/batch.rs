@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::key::{Key, Value};
+use aspen_core::limits::TXN_OPS_MAX;
 use aspen_core::placement::{is_change_marker, is_descriptor_key};
 use aspen_core::transaction::{Read, Transact, WriteOp};
 use aspen_core::view::Record;
@@ -43,8 +44,10 @@ struct Access {
 
 impl Batch {
     pub async fn fetch(&mut self, tables: Tables<'_>, keys: Vec<Vec<u8>>) -> Result<(), Error> {
-        let found = tables.client.get_many(keys.clone(), ReadAt::Latest).await?;
-        self.records.extend(keys.into_iter().zip(found.records));
+        for keys in keys.chunks(TXN_OPS_MAX) {
+            let found = tables.client.get_many(keys.to_vec(), ReadAt::Latest).await?;
+            self.records.extend(keys.iter().cloned().zip(found.records));
+        }
         Ok(())
     }
 

@@ -185,9 +185,9 @@ impl Work for Clean<'_> {
         if step.batch.writes_copies {
             return step.tables.client.commit_for(self.payer, transact).await.map(|_| vec![]);
         }
-        step.tables
-            .commit_step(step.shard, JobStep { transact, payer: self.payer, ..JobStep::default() })
-            .await?;
+        let deleted_bytes = step.batch.bytes() as u64;
+        let cleanup = JobStep { transact, payer: self.payer, deleted_bytes, ..JobStep::default() };
+        step.tables.commit_step(step.shard, cleanup).await?;
         Ok(vec![])
     }
 }

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use aspen_core::ids::ShardId;
 use aspen_core::limits::{TXN_OPS_MAX, VALUE_BYTES_MAX};
+use aspen_core::refusal::Refusal;
 use aspen_net::Backoff;
+use aspen_protocol::ErrorReply;
 use aspen_tables::TableError;
 use aspen_tables::TableErrorKind::Invalid;
 use aspen_tables::descriptor::Descriptor;
@@ -26,6 +28,9 @@ pub(super) const STEP_BYTES: usize = VALUE_BYTES_MAX;
 
 /// Maximum number of shards that are written concurrently.
 const CONCURRENT_SHARDS: usize = 8;
+
+/// The pause before a job repeats a step that its tenant could not pay for.
+const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
 
 /// A key to write.
 pub(super) struct Task {
@@ -139,7 +144,7 @@ struct ShardWriter<'a> {
 
 impl ShardWriter<'_> {
     /// Halves the step after a conflict or when it exceeds a limit, and grows it after a commit.
-    async fn run(&mut self, work: &impl Work) -> Result<(), Error> {
+    async fn run<W: Work>(&mut self, work: &W) -> Result<(), Error> {
         use ErrorKind::{Conflict, FunctionError, FunctionFault, InvalidArgument};
         let initial = || Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
         let usual = (TXN_OPS_MAX - 1) / work.operations();
@@ -173,6 +178,11 @@ impl ShardWriter<'_> {
                     sleep(backoff.pause().mul_f64(rand::random())).await;
                     continue;
                 }
+                // A job that started its chunk again would pay for the same rows again.
+                Err((_, error)) if !W::IS_VISIBLE && is_throttled(&error) => {
+                    sleep(THROTTLED_PAUSE).await;
+                    continue;
+                }
                 Err((_, error)) => return Err(error),
             };
             self.rejections.extend(rejections);
@@ -204,4 +214,9 @@ impl ShardWriter<'_> {
         }
         work.commit(Step { tables, shard, table, descriptor_key, batch, tasks }).await
     }
+}
+
+fn is_throttled(error: &Error) -> bool {
+    matches!(error.reply(), Some(ErrorReply::OverBudget { .. }))
+        || matches!(error.refusal(), Some(Refusal::ChangeRate { .. }))
 }

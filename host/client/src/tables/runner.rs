@@ -373,7 +373,9 @@ impl Runner<'_> {
         let (_, _, staging) = deployment(&self.job.spec)?;
         let alias = &staging;
         let removes_markers = keys == MARKERS;
-        let payer = self.job.owner;
+        // Paused writes must not wait for a budget.
+        let payer =
+            if self.job.phase == JobPhase::Draining { Owner::ADMIN } else { self.job.owner };
         let mut count = 0;
         for table in &self.descriptors.clone() {
             let schema = schemas.iter().find(|schema| schema.name == table.name);
@@ -519,10 +521,13 @@ impl Runner<'_> {
         let checks_quotas = next.iter().any(|table| self.descriptor(&table.name).is_none());
         let transact =
             if next.is_empty() { Default::default() } else { transaction.build()?.into() };
-        // A step that ends a pause of writes must not wait for a budget.
-        let is_pausing = matches!(self.job.phase, JobPhase::Draining | JobPhase::Switching);
-        let payer = if is_pausing { Owner::ADMIN } else { job.owner };
-        let step = JobStep { job: Some(job.clone()), transact, checks_quotas, payer };
+        let step = JobStep {
+            job: Some(job.clone()),
+            transact,
+            checks_quotas,
+            payer: job.owner,
+            deleted_bytes: 0,
+        };
         self.tables.commit_step(Job::SHARD, step).await.map_err(over_quota)?;
         self.job = Job { revision: job.revision + 1, ..job };
         self.descriptors.retain(|table| next.iter().all(|it| it.name != table.name));

@@ -120,6 +120,8 @@ pub struct JobStep {
     pub checks_quotas: bool,
     /// The principal whose budget pays for the step.
     pub payer: Owner,
+    /// The size of the values that the step deletes, which the payer is charged for.
+    pub deleted_bytes: u64,
 }
 
 impl Job {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use aspen_core::apply::resolve;
 use aspen_core::entry::Command;
 use aspen_core::function::Call;
-use aspen_core::ids::{Caller, Fuel, ShardId};
+use aspen_core::ids::{Caller, Fuel, Owner, ShardId};
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::transaction::{Operation, Read};
 use aspen_protocol::request::SetBudget;
@@ -72,6 +72,25 @@ async fn default_scope(
     let found =
         replica.reader.fetch(move |view, _| resolve(view, &component, &key)).await.ok()??;
     found.deployer(call).map(|tenant| [&tenant.read[..], &tenant.write].concat())
+}
+
+/// Charges a step of a job to the tenant that started it. Returns that tenant if it has a budget.
+pub async fn admit_step(
+    access: &AccessControl,
+    payer: Owner,
+    step: &Request,
+    bytes: usize,
+) -> Result<Option<Owner>, ErrorReply> {
+    let Some(account) = access.grants.budgeted(payer) else { return Ok(None) };
+    let units = cost::before(step, bytes);
+    match step {
+        // A job must always be able to record its progress, and to end a pause of writes.
+        Request::Write { command: Command::AdvanceJob(step), .. } if step.job.is_some() => {
+            account.meter.charge(units)
+        }
+        _ => account.meter.admit(units).await?,
+    }
+    Ok(Some(payer))
 }
 
 /// Deducts `units` from either all of the meters or none.

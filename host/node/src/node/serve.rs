@@ -113,13 +113,12 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
     let claim = take_claim(&features.access, &mut requests[0].0, client);
     let first = &requests[0].0;
     let payer = match first.payer().filter(|_| client.is_none()) {
-        Some(payer) if let Some(account) = features.access.grants.budgeted(payer) => {
-            if let Err(error) = account.meter.admit(cost::before(first, body.len())).await {
-                return reject(&features.node, error);
-            }
-            Some(payer)
-        }
-        _ => None,
+        Some(payer) => budgets::admit_step(&features.access, payer, first, body.len()).await,
+        None => Ok(None),
+    };
+    let payer = match payer {
+        Ok(payer) => payer,
+        Err(error) => return reject(&features.node, error),
     };
     let mut batch = Batch {
         features,

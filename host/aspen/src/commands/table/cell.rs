@@ -34,12 +34,7 @@ impl CellParser {
             Type::Decimal(_) => return parse_decimal(text).map(Value::from),
             Type::Timestamp => return self.timestamp(text),
             Type::Enum(cases) => similar(cases.iter().map(|it| &**it), text).map(Value::from),
-            _ if ty.integers().is_some() => text
-                .parse::<i64>()
-                .map(i128::from)
-                .or_else(|_| text.parse())
-                .ok()
-                .map(Value::Integer),
+            _ if ty.integers().is_some() => text.parse().ok().map(Value::Integer),
             _ => None,
         };
         let own = || ty.parse_text(text).or_else(|error| self.container(ty, text).ok_or(error));
