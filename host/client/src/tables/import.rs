@@ -1,7 +1,9 @@
 //! Imports rows into a table.
 //!
-//! Guarantees that a row is stored only in the version that it was written for, and that an upsert
-//! changes only the fields that it names.
+//! Guarantees that a row is stored only in the version that it was written for, that an upsert
+//! changes only the fields that it names, and that of two conflicting rows the first is written.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::limits::BULK_OPS_MAX;
 use aspen_core::placement::tag;
@@ -17,6 +19,7 @@ use aspen_tables::shadow::load;
 use aspen_tables::store::Store;
 use aspen_tables::value::Value;
 use aspen_tables::write::{duplicate, replace};
+use futures::future::try_join_all;
 
 use super::batch::Batch;
 use super::catalog::live;
@@ -144,8 +147,12 @@ impl Tables<'_> {
         let is_local = !spans_shards || self.client.router().only().is_some();
         let keys = rows.iter_mut().map(|row| std::mem::take(&mut row.key));
         let tasks = keys.enumerate().map(|(position, key)| Task { position, key }).collect();
-        let mut rejections =
-            self.rewrite(&table.name, &Import { table, rows, mode, is_local }, tasks).await?;
+        let import = Import { table, rows, mode, is_local };
+        let mut rejections = vec![];
+        for (round, tasks) in import.rounds(self, tasks).await?.into_iter().enumerate() {
+            let written = self.rewrite(&table.name, &import, tasks).await;
+            rejections.extend(written.map_err(|error| error.partial_if(round > 0))?);
+        }
         rejections.sort_by_key(|(position, _)| *position);
         Ok(rejections)
     }
@@ -234,6 +241,58 @@ impl Work for Import<'_> {
 }
 
 impl Import<'_> {
+    /// Shards are written concurrently. This splits the tasks into consecutive rounds, so that rows
+    /// which take or free the same value of a global unique index are written in their order.
+    async fn rounds(&self, tables: Tables<'_>, tasks: Vec<Task>) -> Result<Vec<Vec<Task>>, Error> {
+        let indexes = self.table.indexes.iter();
+        let unique = Vec::from_iter(
+            indexes.filter(|it| it.index.global && it.index.kind == IndexKind::Unique),
+        );
+        if self.is_local || unique.is_empty() {
+            return Ok(vec![tasks]);
+        }
+        let replaced = tasks.iter().filter(|_| self.mode == ImportMode::Upsert);
+        let stored =
+            try_join_all(Vec::from_iter(replaced.map(|it| tables.client.get(&it.key)))).await?;
+        let mut entries_of_row = BTreeMap::<Vec<u8>, BTreeSet<Vec<u8>>>::new();
+        let mut next_round_of_entry = BTreeMap::<Vec<u8>, usize>::new();
+        let mut round_of_tag = BTreeMap::<Vec<u8>, usize>::new();
+        let mut rounds: Vec<Vec<Task>> = vec![];
+        for (at, task) in tasks.into_iter().enumerate() {
+            let before = stored.get(at).and_then(Option::as_ref);
+            let before = before.and_then(|it| Row::decode(self.table, it.value.as_bytes()).ok());
+            let after = self.merged(self.table, &task, before.as_ref())?;
+            let entries = entries_of_row.entry(task.key.clone()).or_default();
+            for row in before.iter().chain([&after]) {
+                entries.extend(unique.iter().filter_map(|it| layout::entry_key(row, it).ok()?));
+            }
+            let round = round_of_tag.entry(tag(&task.key).into()).or_default();
+            let earliest = entries.iter().filter_map(|it| next_round_of_entry.get(it).copied());
+            *round = earliest.fold(*round, usize::max);
+            next_round_of_entry.extend(entries.iter().map(|it| (it.clone(), *round + 1)));
+            rounds.resize_with(rounds.len().max(*round + 1), Vec::new);
+            rounds[*round].push(task);
+        }
+        Ok(rounds)
+    }
+
+    /// Returns a task's row, with the values of `before` in the fields that it omits.
+    fn merged<'t>(
+        &self,
+        table: &'t Descriptor,
+        task: &Task,
+        before: Option<&Row<'_>>,
+    ) -> Result<Row<'t>, TableError> {
+        let given = &self.rows[task.position];
+        let mut row = given.row(table)?;
+        if let Some(before) = before {
+            let fields =
+                table.fields.iter().enumerate().filter(|(at, _)| given.named >> at & 1 == 1);
+            row.keep_omitted(before, fields.map(|(_, field)| &field.name));
+        }
+        Ok(row)
+    }
+
     /// Writes one row. Clears `has_sequence` if its tag turns out to have none.
     fn write(
         &self,
@@ -242,17 +301,12 @@ impl Import<'_> {
         task: &Task,
         has_sequence: &mut bool,
     ) -> Result<(), TableError> {
-        let ImportRow { named, .. } = &self.rows[task.position];
-        let mut row = self.rows[task.position].row(table)?;
         let stored = batch.get(&task.key)?;
         if stored.is_some() && self.mode == ImportMode::Insert {
-            return Err(duplicate(&row, None));
+            return Err(duplicate(&self.merged(table, task, None)?, None));
         }
         let before = stored.map(|stored| load(batch, table, &task.key, &stored)).transpose()?;
-        if let Some(before) = &before {
-            let fields = table.fields.iter().enumerate().filter(|(at, _)| named >> at & 1 == 1);
-            row.keep_omitted(before, fields.map(|(_, field)| &field.name));
-        }
+        let row = self.merged(table, task, before.as_ref())?;
         replace(batch, &task.key, before.as_ref(), Some(&row))?;
         // Keep the tag's sequence, if it has one, from returning this id later.
         if *has_sequence

@@ -41,6 +41,13 @@ fn process_import_reads_what_postgresql_writes() {
     let columns = " --columns id,full_name,active,photo,tags,seen";
     import_from(program.env("COPY", format!("{copy} (FORMAT csv)")), columns);
     import_from(program.env("COPY", copy), &format!("{columns} --copy-text"));
+
+    let names = columns.trim_start_matches(" --columns ");
+    let create = format!("CREATE TABLE a AS SELECT 1; CREATE TABLE \"Staff\" ({names}) AS");
+    let create = copy.replace("COPY", &create).replace("TO STDOUT", "");
+    let mut dump = Command::new("sh");
+    dump.args(["-c", r#"exec 3>&1; pg_virtualenv -t sh -c 'psql -Xc "$SQL"; pg_dump >&3' >&2"#]);
+    import_from(dump.env("PGPORT", "25432").env("SQL", create), " --copy-text");
 }
 
 #[test]
@@ -98,7 +105,14 @@ fn process_import_maps_generates_and_checks_without_writing() {
         output.replace("valid", "written")
     });
     let totals = r#"{"rejected":6,"written":1}"#;
-    assert!(checked.ends_with(totals) && written.ends_with(totals), "{checked}\n{written}");
+    assert!(checked.ends_with(totals) && checked == written, "{checked}\n{written}");
+
+    // Each line takes the name that the previous one has freed, on any shard.
+    for shift in [1, 0] {
+        let csv: String = (0..20).map(|at| format!("{at},1,name{},\n", at + shift)).collect();
+        let line = import(&format!("shop,id,name,n\n{csv}"), "--upsert");
+        assert_eq!(node.does(&line), "20 rows written, 0 rejected");
+    }
 
     create(&node, "notes", r#"id u8; text {"option":"string"}"#, &["id"], json!([]));
     let line = format!("table import notes {}", write(&node, "n.csv", "id,text\n1,\"\""));

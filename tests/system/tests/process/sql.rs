@@ -161,6 +161,8 @@ fn process_sql_is_exact_or_says_that_it_is_not() {
         ("select count(*) from t where price <= 0.06 + 0.01", "arithmetic on decimals"),
         ("select sum(price * n) from t", "aspen table export --arrow"),
         ("select count(*) from t where at > unixepoch('2031-01-01')", "t.at is text"),
+        ("select count(*) from t where at < '2030-1-2' or n = 1", "is compared as text"),
+        ("select count(*) from t where at < '2030-02-30'", "is compared as text"),
         ("select count(*) from t where id = '5'", "t.id is a number"),
         ("with c(a, b, c, d, e) as (select t.* from t) select max(b * 3) from c", "on decimals"),
         ("select max(n * 9223372036854775807) from t", "large integers"),

@@ -107,14 +107,47 @@ pub fn collation(ty: &Type) -> &'static str {
     }
 }
 
-/// Adds the collation of timestamps. Text that is no time, such as a year, is compared as it is.
-pub fn register_collation(database: &Connection) -> rusqlite::Result<()> {
-    fn canonical(text: &str) -> Cow<'_, str> {
-        let is_canonical = matches!(text.as_bytes(), [.., b' ', _, _, b':', _, _, b':', _, _]);
-        let time = (!is_canonical).then(|| parse_time(text)).flatten();
-        time.map_or(text.into(), |time| scalar_text(&time).into())
-    }
-    database.create_collation(INSTANT, |one, other| canonical(one).cmp(&canonical(other)))
+/// Adds the collation of timestamps. Text that is no time is compared as it is, and passed to
+/// `report` unless it is a year or a month.
+pub fn register_collation(
+    database: &Connection,
+    report: impl Fn(&str) + Send + 'static,
+) -> rusqlite::Result<()> {
+    database.create_collation(INSTANT, move |one, other| {
+        let [one, other] = [one, other].map(|text| -> Cow<'_, str> {
+            match text.as_bytes() {
+                // Most stored values have this format already.
+                [
+                    _,
+                    _,
+                    _,
+                    _,
+                    b'-',
+                    _,
+                    _,
+                    b'-',
+                    b'0'..=b'2',
+                    _,
+                    b' ',
+                    _,
+                    _,
+                    b':',
+                    _,
+                    _,
+                    b':',
+                    _,
+                    _,
+                ] => {}
+                _ if let Some(time) = parse_time(text) => return scalar_text(&time).into(),
+                _ if ["-01", "-01-01"]
+                    .iter()
+                    .any(|it| parse_time(&[text, it].concat()).is_some()) => {}
+                _ => report(text),
+            }
+            text.into()
+        });
+        one.cmp(&other)
+    })
 }
 
 /// Returns true if a value of the type can contain a decimal.

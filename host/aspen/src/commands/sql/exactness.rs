@@ -23,6 +23,12 @@ const ROUNDING: &str = "avg total round";
 
 const DATE_FUNCTIONS: &str = "date datetime time julianday unixepoch strftime timediff";
 
+/// Functions that can return a date without a time.
+const DAY_FUNCTIONS: &str = "date strftime substr substring";
+
+/// Types of other databases, to which SQLite gives numeric affinity.
+const TIME_TYPES: &str = "date datetime time timestamp timestamptz";
+
 /// The keywords that begin a part of a subquery or a CASE that is not its result, and those that
 /// end one.
 const CONDITIONS: &str = "from where having group order limit when";
@@ -67,12 +73,21 @@ pub fn warnings(
     analysis.group(&mut &*tokens, 0);
     analysis.unknown.largest = analysis.peak;
     analysis.group(&mut &*tokens, 0);
-    if any.is_timestamp && compares_with_iso_time(tokens) {
+    if any.is_timestamp && (0..tokens.len()).any(|at| is_compared_as_text(tokens, at)) {
         analysis.warnings.insert(
             "computed times are text such as '2030-01-31 08:00:00'; pass a time in another format \
              to datetime() before comparing"
                 .into(),
         );
+    }
+    let casts_to_time = |it: &[Token<'_>]| {
+        it[0].is("as")
+            && it[1].is(TIME_TYPES)
+            && (it[2] == Token::Symbol(")") || it[2].is("with without"))
+    };
+    if tokens.windows(3).any(casts_to_time) {
+        let warning = "a cast to a date or time keeps only the year; use date() or datetime()";
+        analysis.warnings.insert(warning.into());
     }
     analysis.warnings
 }
@@ -232,21 +247,47 @@ impl Analysis<'_> {
     }
 }
 
-/// Returns true if a time with a `T` or an offset is compared with a function's result, which lacks
-/// the collation of a column.
-fn compares_with_iso_time(tokens: &[Token<'_>]) -> bool {
-    let is_foreign = |text: &str| {
-        let is_date = text.get(..10).is_some_and(|it| {
-            it.split('-').map(str::len).eq([4, 2, 2]) && !it.contains(char::is_alphabetic)
-        });
-        is_date && text[10..].contains(['T', 'Z', '+', '-'])
+/// Returns true if a token is a time that is compared with a computed one, which lacks the
+/// collation of a column, and if their different formats can change the result.
+fn is_compared_as_text(tokens: &[Token<'_>], at: usize) -> bool {
+    let Token::Text(text) = tokens[at] else { return false };
+    let Some((date, time)) = text.split_at_checked(10) else { return false };
+    if !date.split('-').map(str::len).eq([4, 2, 2]) || date.contains(char::is_alphabetic) {
+        return false;
+    }
+    // A prefix sorts before the same instant, which is harmless for `<` and `>=`.
+    let (left, is_prefix_safe) = match &tokens[..at] {
+        [left @ .., between, _, and] if between.is("between") && and.is("and") => (left, false),
+        [left @ .., between] if between.is("between") => (left, true),
+        [left @ .., Token::Symbol(">"), Token::Symbol("=")] | [left @ .., Token::Symbol("<")] => {
+            (left, true)
+        }
+        [left @ .., Token::Symbol("<" | "!" | "="), Token::Symbol("=" | ">")]
+        | [left @ .., Token::Symbol("=" | ">")] => (left, false),
+        _ => return false,
     };
-    tokens.iter().enumerate().any(|(at, token)| {
-        let mut before = tokens[..at].iter().rev();
-        let operand = before.find(|it| !matches!(it, Token::Symbol("<" | ">" | "=" | "!")));
-        matches!(token, Token::Text(text) if is_foreign(text))
-            && operand == Some(&Token::Symbol(")"))
-    })
+    let Some(expression) = computation(tokens, left) else { return false };
+    let is_day = expression.iter().any(|it| it.is(DAY_FUNCTIONS));
+    time.contains(['T', 'Z', '+', '-'])
+        || (time.len() < " 00:00:00".len() && !is_prefix_safe && !is_day)
+}
+
+/// Returns the call or subquery at the end of `left`, or the one that an alias there names.
+fn computation<'t, 'a>(all: &'t [Token<'a>], mut left: &'t [Token<'a>]) -> Option<&'t [Token<'a>]> {
+    if let Some(alias) = left.last()?.name() {
+        let defines = |end: &usize| {
+            let name = all[*end..].iter().find(|it| !it.is("as")).and_then(|it| it.name());
+            all[end - 1] == Token::Symbol(")")
+                && name.is_some_and(|it| it.eq_ignore_ascii_case(alias))
+        };
+        left = &all[..(1..all.len()).find(defines)?];
+    }
+    let mut depth = 0;
+    let open = left.iter().rposition(|token| {
+        depth += i32::from(*token == Token::Symbol(")")) - i32::from(*token == Token::Symbol("("));
+        depth == 0
+    })?;
+    (open + 1 < left.len()).then(|| &left[open.saturating_sub(1)..])
 }
 
 #[cfg(test)]
@@ -277,6 +318,7 @@ mod tests {
             "select 100 * sum(case when price > 1 then 1 else 0 end) / count(*) from t",
             "select (select count(*) from t where price > 1 and at > '2030-01-31T08:00:00Z') + 1",
             "select sum(units * units), max(ms) - min(ms) from t where ms > 1700000000000",
+            "select date(at) d from t group by d having d = '2030-01-31' or max(at) < '2030-01-31'",
             "select at from t where at > datetime('2030-01-31T08:00:00Z') and at < '2031-01-01'",
         ] {
             assert_eq!(first_words(sql), "", "{sql}");
@@ -296,6 +338,9 @@ mod tests {
             ("select x * 10000 from (select ms * units x from t)", "these"),
             ("select 9223372036854775807 + 1", "these"),
             ("select max(at) > '2030-01-31T08:00:00Z' from t", "are"),
+            ("select max(at) <= '2030-01-31' from t", "are"),
+            ("select max(at) m from t having m between '2030-01-01' and '2030-01-31'", "are"),
+            ("select cast(at as date) from t", "to"),
             ("select max(at) - min(at) from t", "timestamps"),
             ("select 1 from t where price = units * 0.1", "decimals"),
         ] {

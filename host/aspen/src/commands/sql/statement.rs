@@ -4,7 +4,7 @@
 //! that Ctrl-C cancels the statement wherever it is.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use aspen_client::tables::Type;
@@ -68,6 +68,11 @@ async fn find_relations(client: &Client, sql: &str, at: ReadAt) -> Result<Vec<Re
         )
     };
     let tokens = tokens(sql);
+    if sql.starts_with('\\') {
+        return Err(Failure::usage(
+            "backslash commands need the shell; see also `aspen table list`",
+        ));
+    }
     if tokens[0].is("insert update delete replace create drop alter truncate copy merge")
         || tokens[0].is("begin commit end rollback savepoint release")
         || tokens[0].is("attach detach pragma vacuum reindex analyze")
@@ -135,7 +140,7 @@ fn with_columns(mut failure: Failure, relations: &[Relation]) -> Failure {
 }
 
 fn configured(database: Connection) -> rusqlite::Result<Connection> {
-    convert::register_collation(&database)?;
+    convert::register_collation(&database, |_| {})?;
     // A misspelled name in double quotes would otherwise be a string.
     database.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false).map(|_| database)
 }
@@ -189,6 +194,14 @@ fn execute(
     (format, bar): (Format, ProgressBar),
 ) -> Result<(), Failure> {
     let database = configured(context.database()?)?;
+    let warned = context.clone();
+    let once = Once::new();
+    convert::register_collation(&database, move |text| {
+        let remedy = "write it as '2030-01-31' or '2030-01-31 08:00:00+01:00'";
+        once.call_once(|| {
+            warned.warn(format!("{text:?} is compared as text, not as a time; {remedy}"))
+        });
+    })?;
     let tokens = tokens(sql);
     let subqueries = Subqueries::of(&tokens);
     let source = |relation| Arc::new(Source::new(relation, context.clone()));

@@ -8,7 +8,7 @@ use std::io::BufRead;
 use std::path::PathBuf;
 
 use aspen_client::tables::{Descriptor, ImportMode};
-use aspen_client::{Client, ReadAt};
+use aspen_client::{Client, ErrorKind, ReadAt};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
@@ -187,7 +187,9 @@ async fn write(
     let mode = if options.upsert { ImportMode::Upsert } else { ImportMode::Insert };
     let refused = match &mut progress.dry_run {
         Some(dry_run) => dry_run.check(client, table, rows, mode).await?,
-        None => client.tables().import_rows(table, rows, mode).await?,
+        None => client.tables().import_rows(table, rows, mode).await.inspect_err(|error| {
+            progress.is_partial = progress.written > 0 || error.kind() == ErrorKind::OutcomeUnknown;
+        })?,
     };
     refused.iter().for_each(|(at, _)| omitted[*at] = 0);
     omitted.iter().for_each(|fields| progress.omitted |= fields);

@@ -15,7 +15,7 @@ use aspen_tables::value::Value;
 use clap::Args;
 use serde_json::Value as Json;
 
-use super::cell::CellParser;
+use super::cell::{CellParser, similar};
 use super::format::csv_header;
 use super::mapping::Mapping;
 use crate::commands::export::INCOMPLETE_EXPORT;
@@ -26,6 +26,9 @@ const TEXT_BYTES_MAX: usize = 64 * ROW_BYTES_MAX;
 
 /// Spreadsheets start a UTF-8 file with this character.
 const BOM: &str = "\u{feff}";
+
+/// The first bytes of the plain format of `pg_dump`.
+const DUMP_START: &[u8] = b"--\n-- PostgreSQL database dump";
 
 /// The options that describe a CSV file.
 #[derive(Clone, Debug, Args)]
@@ -45,7 +48,7 @@ pub struct CsvOptions {
     /// Import "" as null in a field; may be repeated.
     #[arg(long, value_name = "FIELD")]
     pub force_null: Vec<String>,
-    /// Read the text format of PostgreSQL's COPY and pg_dump: tabs, backslash escapes and \N.
+    /// Read the text format of PostgreSQL's COPY, or this table's rows in a plain pg_dump file.
     #[arg(long, conflicts_with_all = ["null", "delimiter"])]
     pub copy_text: bool,
 }
@@ -70,6 +73,8 @@ pub struct Reader<R> {
     /// True if a row did not state its version.
     has_assumed_version: bool,
     has_skipped_index: bool,
+    /// True if the rows are a block in the output of `pg_dump`.
+    is_dump: bool,
 }
 
 /// A column of a CSV file that is not skipped.
@@ -146,6 +151,7 @@ impl<R: BufRead> Reader<R> {
             table,
             mapping,
             csv: None,
+            is_dump: false,
             rows,
             has_assumed_version,
             has_skipped_index,
@@ -155,6 +161,12 @@ impl<R: BufRead> Reader<R> {
                 return Err("tabs and \\N indicate backslash escapes; use --copy-text".into());
             }
             let mut names = options.columns.clone();
+            let start = reader.records.input.fill_buf().map_err(|error| error.to_string())?;
+            reader.is_dump = options.copy_text && start.starts_with(DUMP_START);
+            if reader.is_dump {
+                let dumped = reader.records.find_block(&reader.table.name)?;
+                names = if names.is_empty() { dumped } else { names };
+            }
             if names.is_empty() {
                 if !reader.records.start(false)? {
                     return Err("the header row is missing".into());
@@ -174,6 +186,18 @@ impl<R: BufRead> Reader<R> {
     pub fn read(&mut self) -> Result<Option<Entry>, String> {
         let Self { records, table, mapping, .. } = self;
         if !records.start(self.csv.as_ref().is_some_and(|(_, columns)| columns.len() == 1))? {
+            return if self.is_dump {
+                Err("the dump ends within the table".into())
+            } else {
+                Ok(None)
+            };
+        }
+        if self.csv.as_ref().is_some_and(|it| it.0.copy_text) && records.is_end_of_block() {
+            if !self.is_dump && records.start(false)? {
+                return Err(format!("line {}: the input continues after \\.", records.start));
+            }
+            // A closed pipe would make pg_dump fail.
+            std::io::copy(&mut records.input, &mut std::io::sink()).map_err(|it| it.to_string())?;
             return Ok(None);
         }
         let fields = match &mut self.csv {
@@ -286,6 +310,27 @@ impl<R: BufRead> Records<R> {
                 _ => return Ok(true),
             }
         }
+    }
+
+    /// Skips to the rows of a table in a dump. Returns the names of their columns.
+    fn find_block(&mut self, table: &str) -> Result<Vec<String>, String> {
+        let mut others = vec![];
+        while self.start(false)? {
+            let line = String::from_utf8_lossy(self.text.trim_ascii_end()).replace('"', "");
+            let copy = line.strip_prefix("COPY ").and_then(|it| it.strip_suffix(") FROM stdin;"));
+            let Some((name, columns)) = copy.and_then(|it| it.split_once(" (")) else { continue };
+            if similar(name.rsplit('.').take(1), table).is_some() {
+                eprintln!("aspen: note: reading the rows of {name}");
+                return Ok(columns.split(", ").map(String::from).collect());
+            }
+            others.push(name.to_string());
+            while self.start(true)? && !self.is_end_of_block() {}
+        }
+        Err(format!("the dump has no COPY for {table}; it has [{}]", others.join(", ")))
+    }
+
+    fn is_end_of_block(&self) -> bool {
+        self.text.trim_ascii_end() == b"\\."
     }
 
     fn append_line(&mut self) -> Result<bool, String> {
