@@ -147,15 +147,17 @@ def samples(results, field, *cell):
     return [[run[field] for run in results["runs"] if matches(run, name)] for name in NAMES]
 
 
-def workloads(replicas):
+def workloads(results, replicas):
+    measured = {run["pattern"] for run in results["runs"]}
     for operation in OPERATIONS:
         for pattern, label in PATTERNS.items():
-            yield f"{operation}, {label}", (replicas, operation, pattern)
+            if pattern in measured:
+                yield f"{operation}, {label}", (replicas, operation, pattern)
 
 
 def throughput(results, replicas, has_range):
     rows = []
-    for label, cell in workloads(replicas):
+    for label, cell in workloads(results, replicas):
         rates, row = samples(results, "rate", *cell), [label]
         for each in rates:
             bold = "**" if median(each) == max(map(median, rates)) else ""
@@ -167,7 +169,7 @@ def throughput(results, replicas, has_range):
 
 def latency(results, replicas):
     rows = []
-    for label, cell in workloads(replicas):
+    for label, cell in workloads(results, replicas):
         fields = ("p50_ms", "p99_ms", "in_flight", "connections")
         stores = zip(*(map(median, samples(results, field, *cell)) for field in fields))
         rows.append([label, *("{} / {} ({} on {})".format(*map(number, it)) for it in stores)])
@@ -176,7 +178,8 @@ def latency(results, replicas):
 
 def score(results):
     def losses(replicas):
-        rows = [list(map(median, samples(results, "rate", *it))) for _, it in workloads(replicas)]
+        cells = (cell for _, cell in workloads(results, replicas))
+        rows = [list(map(median, samples(results, "rate", *cell))) for cell in cells]
         return f"{sum(row[0] < max(row) for row in rows)} of {len(rows)}"
     return (
         f"The fastest store in each row is bold. Another store is faster than Aspen in {losses(3)} "
@@ -211,7 +214,9 @@ def readme(tpcc, scaled, peers, bank):
             f"per warehouse. Each node has {scaled['quota']} cores, and each shard one replica.")
         yield f"![{GROWTH_CAPTION}](docs/{GROWTH_CHART})"
     if peers:
-        yield "With [three replicas](docs/performance.md) and default settings:"
+        yield (
+            "With [three replicas](docs/performance.md), default settings and up to 256 operations "
+            "in flight ({build}):").format(**peers)
         for name in NAMES[1:]:
             yield (
                 f"- Against **{name}**, transfers run at {against(name, 'transfer')}, puts at "

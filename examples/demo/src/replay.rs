@@ -1,15 +1,13 @@
-//! Loads purchases with one call per customer, during an index build, a failover and a reshard.
+//! Loads purchases with one call per customer, during a failover, a reshard and an index build.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use aspen_client::tables::JobPhase;
 use aspen_client::tables::SchemaEvent;
 use aspen_client::{Client, Val};
 use aspen_testbed::Cluster;
 use indicatif::{ProgressBar, ProgressStyle};
-use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_real as tokio;
 
@@ -18,7 +16,7 @@ use crate::purchases::Purchase;
 use crate::sale::Sale;
 
 /// The shard count after the reshard.
-const SHARDS: u16 = 3;
+const SHARDS: u16 = 2;
 
 /// The measurements of the replay.
 pub struct Report {
@@ -29,7 +27,7 @@ pub struct Report {
     longest: Duration,
 }
 
-/// Replays `purchases`, and meanwhile uploads `reports`, kills the leader and reshards.
+/// Replays `purchases`, and meanwhile kills the leader, reshards and uploads `reports`.
 pub async fn replay(
     client: &Client,
     cluster: &mut Cluster,
@@ -65,13 +63,10 @@ pub async fn replay(
         }
         Ok(start.elapsed())
     };
-    let building = Notify::new();
     let events = async {
-        tokio::try_join!(
-            add_index(client, reports, &building, &bar),
-            stop_and_start_leader(client, cluster, &building, &bar),
-        )?;
-        reshard(client, &bar).await
+        stop_and_start_leader(client, cluster, &bar).await?;
+        reshard(client, &bar).await?;
+        add_index(client, reports, &bar).await
     };
     let (elapsed, (), updates) = tokio::try_join!(calls, events, sale.follow(client))?;
     bar.finish();
@@ -107,21 +102,14 @@ async fn work(
     }
 }
 
-/// Uploads the component that declares the index. Notifies `building` once the build has started.
-async fn add_index(
-    client: &Client,
-    reports: Vec<u8>,
-    building: &Notify,
-    bar: &ProgressBar,
-) -> Result<(), Failure> {
-    reach(bar, 3).await;
-    let observer = |event: SchemaEvent<'_>| match event {
-        SchemaEvent::Planned { table, change } => log(bar, &format!("table {table}: {change}")),
-        SchemaEvent::Job(job) if job.phase > JobPhase::Planning => building.notify_one(),
-        _ => {}
+/// Uploads the component that declares the index.
+async fn add_index(client: &Client, reports: Vec<u8>, bar: &ProgressBar) -> Result<(), Failure> {
+    let observer = |event: SchemaEvent<'_>| {
+        if let SchemaEvent::Planned { table, change } = event {
+            log(bar, &format!("table {table}: {change}"));
+        }
     };
     client.functions().observed(&observer).upload("sales-report", reports).await?;
-    building.notify_one();
     log(bar, "the index is complete, and sales-report is active");
     Ok(())
 }
@@ -129,16 +117,15 @@ async fn add_index(
 async fn stop_and_start_leader(
     client: &Client,
     cluster: &mut Cluster,
-    building: &Notify,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    building.notified().await;
+    reach(bar, 3).await;
     let leader = client.admin().cluster().await?.leaders[0]
         .ok_or("no leader in the middle of the replay")?;
     let node = leader.get() as usize - 1;
     cluster.kill(&[node])?;
     log(bar, &format!("killed the leader, {leader}"));
-    reach(bar, (percent(bar) + 5).min(100)).await;
+    reach(bar, (percent(bar) + 2).min(100)).await;
     cluster.restart(node)?;
     tokio::task::block_in_place(|| cluster.node(node)?.wait_until_ready())?;
     log(bar, &format!("restarted {leader}"));

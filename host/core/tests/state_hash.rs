@@ -80,7 +80,7 @@ fn hash_is_pinned() {
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
     assert_eq!((hash.keys, hash.bytes), (1, 85));
-    let want = "cad5b851ab92b927ad1b39f042361e04cf5d81c5034bf39ff04d647b3dc8817b";
+    let want = "46dd4f6263e41cb1eaaa9448e089c5301cee16e271db62bf833063c2ed45a663";
     assert_eq!(hash.to_string(), want);
 }
 

@@ -489,17 +489,17 @@ async fn cluster_tenant_cannot_revoke_keys_that_it_may_no_longer_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_prefix_budget_follows_the_default_key_scope_and_not_the_routing_key() {
     let (cluster, admin) = start(1, 1).await;
-    let may = ["deploy:own", "call:own", "query:own", "read:eve/*", "write:eve/*"];
+    let may = ["deploy:own", "call:own", "query:own", "read:account/eve/*", "write:account/eve/*"];
     let eve = tenant(&cluster, &admin, "eve", &may).await.client;
     eve.functions().upload("own", guests::component("bank")).await.unwrap();
-    for prefix in ["ada/*", "eve/*"] {
+    for prefix in ["account/eve/*", "ada/*"] {
         admin.admin().set_budget(&prefix.parse().unwrap(), 1_000.try_into().ok()).await.unwrap();
     }
     let args = [Val::String("eve/{t}".into()), Val::U64(9)];
     eve.call("own", "open", "ada/{t}", &args).await.unwrap();
     eve.query("own", "balance", "ada/{t}", &args[..1], ReadAt::Latest).await.unwrap();
     let usage = admin.admin().budgets().await.remove(0).1.unwrap();
-    assert!(usage[0].requests == 0 && usage[1].requests >= 2, "{usage:?}");
+    assert!(usage[0].requests >= 2 && usage[1].requests == 0, "{usage:?}");
     cluster.stop().await;
 }
 
