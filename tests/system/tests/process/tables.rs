@@ -158,7 +158,7 @@ fn process_table_import_reports_each_bad_line_and_how_to_resume() {
     let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     write!(child.stdin.as_ref().unwrap(), "shop,id\na,10\n{}", "x\n".repeat(5000)).unwrap();
     let mut errors = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert_eq!(errors.next().unwrap(), "lines 3 to 4097: expected 2 cells, found 1");
+    assert_eq!(errors.next().unwrap(), "lines 3 to 4001: expected 2 cells, found 1");
     Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap();
     let notice = "aspen: at least 1 rows were written; to resume, use --upsert";
     assert_eq!(Vec::from_iter(errors.filter(|it| it.starts_with("aspen")))[0], notice);
