@@ -2,7 +2,7 @@
 //!
 //! Starts three local `aspen node` processes and loads 69,659 real purchases into a table through
 //! calls to `examples/sales`. Some customers also compete for one item of `examples/stock`.
-//! Meanwhile, the demo kills the leader, reshards and adds an index. Finally, it compares the rows,
+//! Meanwhile, the demo reshards, kills the leader and adds an index. Finally, it compares the rows,
 //! index queries and a SQL query with the file, and fails if they differ by even a cent.
 
 mod check;

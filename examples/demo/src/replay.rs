@@ -27,7 +27,7 @@ pub struct Report {
     longest: Duration,
 }
 
-/// Replays `purchases`, and meanwhile kills the leader, reshards and uploads `reports`.
+/// Replays `purchases`, and meanwhile reshards, kills the leader and uploads `reports`.
 pub async fn replay(
     client: &Client,
     cluster: &mut Cluster,
@@ -64,8 +64,11 @@ pub async fn replay(
         Ok(start.elapsed())
     };
     let events = async {
+        reach(&bar, 3).await;
+        let plan = client.admin().reshard(SHARDS).await?;
+        log(&bar, &format!("resharding from {} to {SHARDS} shards", plan.from));
         stop_and_start_leader(client, cluster, &bar).await?;
-        reshard(client, &bar).await?;
+        wait_for_reshard(client, &bar).await?;
         add_index(client, reports, &bar).await
     };
     let (elapsed, (), updates) = tokio::try_join!(calls, events, sale.follow(client))?;
@@ -119,7 +122,6 @@ async fn stop_and_start_leader(
     cluster: &mut Cluster,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    reach(bar, 3).await;
     let leader = client.admin().cluster().await?.leaders[0]
         .ok_or("no leader in the middle of the replay")?;
     let node = leader.get() as usize - 1;
@@ -132,9 +134,7 @@ async fn stop_and_start_leader(
     Ok(())
 }
 
-async fn reshard(client: &Client, bar: &ProgressBar) -> Result<(), Failure> {
-    let plan = client.admin().reshard(SHARDS).await?;
-    log(bar, &format!("resharding from {} to {SHARDS} shards", plan.from));
+async fn wait_for_reshard(client: &Client, bar: &ProgressBar) -> Result<(), Failure> {
     while client.admin().reshard_progress().await?.is_none_or(|it| it.job.is_running()) {
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
