@@ -42,6 +42,9 @@ pub struct WireRequest {
     pub to: PeerId,
     pub purpose: u8,
     pub body: Bytes,
+    /// Dropped when the request has been handled or lost. madsim passes messages without encoding.
+    #[serde(skip)]
+    pub in_flight: std::sync::Arc<()>,
 }
 
 /// A reply on the wire.

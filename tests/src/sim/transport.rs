@@ -1,8 +1,8 @@
 //! The [`Transport`] of a simulated machine, on either of the networks in `network.rs`.
 //!
 //! Upholds the trait's authentication and deadline guarantees. Unlike the real transport, datagrams
-//! may deliver a request twice, which must be harmless. A lost datagram is detected only when the
-//! deadline passes, so the sender cannot know whether the request arrived. Bodies are sent
+//! may deliver a request twice, which must be harmless. A lost datagram is detected only by a
+//! timeout, so the sender cannot know whether the request arrived. Bodies are sent
 //! unchanged. Admission is checked per request, which is stricter than per connection.
 
 use std::collections::BTreeMap;
@@ -30,6 +30,10 @@ use super::trace::Trace;
 
 /// How long a replayed request waits for its response.
 const RESEND_WAIT: Duration = Duration::from_secs(1);
+
+/// A lost datagram fails its request after two such intervals. Bulk writes rely on that, because
+/// QUIC either delivers a message or ends the connection. It does so sooner, within `SILENCE_MAX`.
+const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(11);
 
 /// The socket of one simulated machine.
 #[derive(Clone)]
@@ -103,6 +107,21 @@ impl SimTransport {
         })
     }
 
+    /// Fails if the request or its reply has been lost, but waits for a slow handler.
+    async fn call(&self, peer: PeerAddr, mut ask: WireRequest) -> io::Result<WireReply> {
+        ask.in_flight = Arc::default();
+        let in_flight = Arc::downgrade(&ask.in_flight);
+        let mut call = std::pin::pin!(self.endpoint.call(socket_of(&peer), ask));
+        loop {
+            let is_gone = in_flight.strong_count() == 0;
+            match timeout(LOSS_CHECK_INTERVAL, &mut call).await {
+                Ok(reply) => return reply,
+                Err(_) if is_gone => return Err(io::ErrorKind::ConnectionReset.into()),
+                Err(_) => {}
+            }
+        }
+    }
+
     async fn send_datagram(
         &self,
         peer: PeerAddr,
@@ -123,7 +142,7 @@ impl SimTransport {
         let delay = |route| self.network.links().delay(route);
         let travel = async {
             pass(delay((from, to))).await;
-            let responded = self.endpoint.call(socket_of(&peer), ask).await;
+            let responded = self.call(peer, ask).await;
             pass(delay((to, from))).await;
             responded
         };
@@ -161,7 +180,9 @@ impl Transport for SimTransport {
         Box::pin(async move {
             socket.trace.message(&from, &peer, purpose, &body);
             socket.network.elections.check(&from, purpose, &body);
-            let ask = WireRequest { from, to: peer.id, purpose: purpose.to_byte(), body };
+            let in_flight = Arc::default();
+            let ask =
+                WireRequest { from, to: peer.id, purpose: purpose.to_byte(), body, in_flight };
             let resend = || socket.resender(&ask);
             if !socket.network.proposals.pass(purpose, &ask.body, deadline, resend).await {
                 return Err(NetError::Deadline { peer, after: deadline, sent: true });
