@@ -12,6 +12,7 @@ mod descriptor_cache;
 mod group_commit;
 mod group_queues;
 mod guest_threads;
+mod manifest_cache;
 mod query;
 mod replay_call;
 mod runner;
@@ -26,6 +27,7 @@ pub use components::{
 };
 pub use cross_shard_call::{call_cross_shard, transact_cross_shard};
 pub use dependencies::Dependencies;
+pub use manifest_cache::ManifestCache;
 pub use query::{query, query_batch, query_historical, query_tracked, respond};
 pub use replay_call::replay_call;
 pub use runner::FunctionRunner;

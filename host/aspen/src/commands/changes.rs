@@ -291,6 +291,9 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
         };
         print_line(&format!("{shard}  {kept}"))?;
     }
+    if logs.iter().any(|(_, log)| log.bytes > log.retention.bytes) {
+        eprintln!("aspen: note: reshards and tenants with a budget keep changes beyond the limit");
+    }
     Ok(())
 }
 

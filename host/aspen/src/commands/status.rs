@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use aspen_client::{ChangeLogStatus, Client, Error, ErrorKind, PeerAddr, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::placement::ShardLayout;
 use aspen_protocol::{ClusterInfo, NodeStatus, ReplicaStatus};
 use clap::Args;
 use serde_json::{Value as Json, json};
@@ -123,7 +124,7 @@ async fn sample(client: &Client, options: &Status) -> Result<(), Failure> {
         print(&diagnosis, options.shards)?;
         paths::print(client, &observation)?;
         if !logs.is_empty() {
-            print_horizon(&logs)?;
+            print_horizon(&logs, &info.placement.layouts)?;
         }
         let named = |at: &PeerAddr| responses.iter().find(|(address, _)| address == at);
         disk_use::print(disks.await, |at| Some(named(at)?.1.as_ref().ok()?.node))?;
@@ -215,11 +216,18 @@ async fn change_logs(
     logs
 }
 
-/// Prints the earliest time for which all shards retain changes.
-fn print_horizon(logs: &[(ShardId, ChangeLogStatus)]) -> Result<(), Failure> {
+/// Prints the earliest time at which all shards can be read.
+fn print_horizon(
+    logs: &[(ShardId, ChangeLogStatus)],
+    layouts: &[ShardLayout],
+) -> Result<(), Failure> {
     let pruned = logs.iter().filter(|(_, log)| log.horizon.get() > 0);
-    let since =
-        pruned.map(|(_, log)| log.horizon_time).max().map_or("cluster creation".into(), time);
+    let reshards = layouts.iter().skip(1).map(|layout| layout.time);
+    let since = pruned
+        .map(|(_, log)| log.horizon_time)
+        .chain(reshards)
+        .max()
+        .map_or("cluster creation".into(), time);
     if logs.iter().all(|(_, log)| log.retention.is_on()) {
         print_line(&format!("\nhistory is available since {since}"))
     } else {

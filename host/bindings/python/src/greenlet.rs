@@ -10,6 +10,7 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::AtomicPtr;
 
+use aspen_client::{Error, ErrorKind};
 use pyo3::prelude::*;
 use pyo3::{ffi, intern};
 
@@ -25,7 +26,7 @@ pub struct Waker(Arc<(PipeReader, PipeWriter)>);
 
 impl<'py> Greenlet<'py> {
     /// Returns `None` unless gevent schedules the calling code.
-    pub fn current(py: Python<'py>) -> PyResult<Option<Self>> {
+    pub fn current(py: Python<'py>, exception: fn(Error) -> PyErr) -> PyResult<Option<Self>> {
         let modules = py.import(intern!(py, "sys"))?.getattr(intern!(py, "modules"))?;
         if !modules.contains(intern!(py, "gevent"))? {
             return Ok(None);
@@ -36,7 +37,10 @@ impl<'py> Greenlet<'py> {
         if hub.is_none() || hub.is(hubs.call_method0("getcurrent")?) {
             return Ok(None);
         }
-        let pipe = Arc::new(pipe()?);
+        let pipe = Arc::new(pipe().map_err(|error| {
+            let remedy = "raise `ulimit -n`, or run fewer greenlets at once";
+            exception(Error::new(ErrorKind::Unavailable, format!("{error}: {remedy}")))
+        })?);
         let arguments = (py.import("gevent.socket")?.getattr("wait_read")?, pipe.0.as_raw_fd());
         let wait = py.import("functools")?.call_method1("partial", arguments)?;
         Ok(Some(Self { wait, pipe }))

@@ -172,7 +172,7 @@ where
             let running = event_loop.get().running(event_loop.py())?;
             Completions::begin(&running, &threads()?, Box::pin(work))
         }
-        None => Python::attach(|py| match Greenlet::current(py)? {
+        None => Python::attach(|py| match Greenlet::current(py, exception)? {
             Some(greenlet) => yield_for(&greenlet, py, Box::pin(work)),
             None => block_on(py, work)?(py),
         }),

@@ -17,6 +17,7 @@ use aspen_store::Runtime;
 use futures::future::join_all;
 use openraft::AsyncRuntime;
 
+use crate::functions::manifest_cache::ManifestCache;
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_replica, synced_leader};
 
@@ -73,6 +74,7 @@ pub async fn component_part(
 /// Returns the functions of a component.
 pub async fn describe(
     node: &LocalNode,
+    manifests: &ManifestCache,
     Describe { component }: Describe,
 ) -> Result<Manifest, ErrorReply> {
     let replica = catalog_replica(node).await?;
@@ -84,11 +86,24 @@ pub async fn describe(
                 view.components().alias(name)?.map(|alias| alias.current().component)
             }
         };
-        hash.map_or(Ok(None), |hash| view.components().component(&hash))
+        hash.map_or(Ok(None), |hash| Ok(view.components().has_component(&hash)?.then_some(hash)))
     });
-    let Some(bytes) = found.await.map_err(failed)? else {
+    let Some(hash) = found.await.map_err(failed)? else {
         return Err(ErrorReply::NotFound { what: format!("component {component}") });
     };
+    manifests.get(hash, load_manifest(node, &replica, hash)).await
+}
+
+async fn load_manifest(
+    node: &LocalNode,
+    replica: &Replica,
+    hash: ComponentHash,
+) -> Result<Manifest, ErrorReply> {
+    let read = replica.reader.fetch(move |view, _| view.components().component(&hash)).await;
+    // The alias may have another component by now, so the client must ask again.
+    let removed =
+        || ErrorReply::Unavailable { reason: "the component has just been removed".into() };
+    let bytes = read.map_err(failed)?.ok_or_else(removed)?;
     let functions = node.functions().clone();
     let checked = Runtime::spawn_blocking(move || functions.describe(&bytes)).await;
     match checked {

@@ -29,6 +29,7 @@ pub struct Features {
     pub runner: Arc<FunctionRunner>,
     pub attempts: Arc<Attempts>,
     pub live: Arc<LiveQueries>,
+    pub manifests: functions::ManifestCache,
     pub watch_lag: WatchLag,
     pub recorder: RequestRecorder,
     /// The slots for requests that other nodes forward to this one.
@@ -96,7 +97,7 @@ async fn dispatch_one(
     request: Incoming,
 ) -> Result<Response, ErrorReply> {
     use Incoming::*;
-    let Features { node, access, runner, attempts, watch_lag, .. } = features;
+    let Features { node, access, runner, attempts, manifests, watch_lag, .. } = features;
     let from = sender.origin.id;
     Ok(match request {
         #[expect(clippy::unreachable, reason = "`dispatch` handles these")]
@@ -128,7 +129,7 @@ async fn dispatch_one(
         ReplayCall(it, reply) => reply(Box::pin(functions::replay_call(runner, sender, it)).await?),
         Components(_, reply) => reply(Box::pin(functions::aliases(node)).await?),
         Component(it, reply) => reply(Box::pin(functions::component_part(node, it)).await?),
-        Describe(it, reply) => reply(Box::pin(functions::describe(node, it)).await?),
+        Describe(it, reply) => reply(Box::pin(functions::describe(node, manifests, it)).await?),
         History(it, reply) => reply(Box::pin(functions::history(node, it.name)).await?),
         CallLogs(it, reply) => reply(functions::call_logs(node, it).await?),
         CallLog(it, reply) => reply(functions::call_log(node, it).await?),

@@ -120,6 +120,7 @@ impl ShardedRaftNode {
             access,
             attempts,
             live: Arc::default(),
+            manifests: Default::default(),
             watch_lag: WatchLag::default(),
             recorder: RequestRecorder::new(),
             forwarded: SharedPool::new(FORWARDED_REQUESTS_MAX),

@@ -6,6 +6,7 @@ monkey.patch_all()
 
 import faulthandler
 import os
+import resource
 
 import aspen
 import gevent
@@ -29,6 +30,15 @@ assert pyarrow.table(client.table("kinds").select()).num_rows > 0
 puts = [gevent.spawn(client.put, "green/a", "1") for _ in range(200)]
 assert sorted(put.get().version for put in puts) == list(range(1, 201))
 assert waiting.get().revision == min(put.get().revision for put in puts)
+
+limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+resource.setrlimit(resource.RLIMIT_NOFILE, (3, limits[1]))
+try:
+    raise AssertionError(client.put("green/a", "1"))
+except aspen.Unavailable as error:
+    assert "ulimit -n" in str(error)
+finally:
+    resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 # A thread without a hub blocks as usual.
 assert gevent.get_hub().threadpool.apply(client.put, ("green/a", "2")).version == 201

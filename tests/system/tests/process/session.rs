@@ -118,6 +118,7 @@ fn process_reshard_plans_runs_and_reports_as_text_and_json() {
     assert_eq!(node.ok(&["scan"]).lines().count(), 8);
     let status = node.ok(&["status"]);
     assert!(status.starts_with("cluster is healthy: nodes 1, shards 2"), "{status}");
+    assert!(!status.contains("since cluster creation"), "{status}");
     node.ok(&["cluster", "verify"]);
 }
 
