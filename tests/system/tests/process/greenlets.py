@@ -35,7 +35,7 @@ limits = resource.getrlimit(resource.RLIMIT_NOFILE)
 resource.setrlimit(resource.RLIMIT_NOFILE, (3, limits[1]))
 try:
     raise AssertionError(client.put("green/a", "1"))
-except aspen.Unavailable as error:
+except aspen.errors.Unavailable as error:
     assert "ulimit -n" in str(error)
 finally:
     resource.setrlimit(resource.RLIMIT_NOFILE, limits)
