@@ -322,17 +322,18 @@ fn records_of_hand_written_wit_are_stored_as_exact_types() {
 }
 
 #[test]
-fn flags_have_a_default() {
+fn column_has_a_default_and_a_former_name() {
     #[derive(Table)]
     #[table(tag = id)]
     struct User {
         id: u8,
-        #[column(default = [Rights::GRANT_ALL])]
+        #[column(default = [Rights::GRANT_ALL], renamed_from = "roles")]
         rights: Rights,
     }
 
     let schema = Schema::parse(&User::SCHEMA.to_array::<{ User::SCHEMA.size() }>()).unwrap();
     assert_eq!(schema.fields[1].default, Some(json!(["grant-all"])));
+    assert_eq!(schema.fields[1].renamed_from, ["roles"]);
 }
 
 #[test]

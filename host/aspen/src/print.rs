@@ -4,6 +4,8 @@ use std::fmt::{self, Display};
 use std::io::Write;
 
 use aspen_client::{Manifest, Timestamp};
+use aspen_core::key::{Key, escape};
+use aspen_tables::{layout, tuple};
 use comfy_table::{CellAlignment, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
@@ -126,9 +128,57 @@ pub fn bytes_json(bytes: &[u8]) -> Json {
     }
 }
 
+/// Describes a key for a report. A row is named by its table and its primary key, if that consists
+/// of integers and strings. Decimals, timestamps and enums appear as the integers that store them.
+pub fn key_name(key: &Key) -> String {
+    let row = || {
+        let (table, rest) = layout::split(key.as_bytes())?;
+        let rest = rest.strip_prefix(layout::ROWS.as_bytes())?;
+        let open = rest.iter().position(|byte| *byte == b'{')?;
+        let close = rest.iter().position(|byte| *byte == b'}')?;
+        let mut values = vec![escape(rest.get(open + 1..close)?)];
+        let mut rest = &rest[close + 1..];
+        while let Some((code, after)) = rest.split_first() {
+            let value;
+            (value, rest) = key_element(*code, after)?;
+            values.push(value);
+        }
+        Some(format!("{table} ({})", values.join(", ")))
+    };
+    row().unwrap_or_else(|| key.to_string())
+}
+
+/// Decodes the bytes after a type code of the tuple encoding, and returns what follows them.
+fn key_element(code: u8, bytes: &[u8]) -> Option<(String, &[u8])> {
+    if code == tuple::TEXT {
+        // After an escaped zero byte, the rest starts with an unknown code.
+        let end = bytes.iter().position(|byte| *byte == 0)?;
+        return Some((escape(&bytes[..end]), &bytes[end + 1..]));
+    }
+    let length = Some(code.abs_diff(tuple::ZERO)).filter(|length| *length <= 8)?;
+    let (digits, rest) = bytes.split_at_checked(length.into())?;
+    let stored = digits.iter().fold(0, |all, digit| all << 8 | i128::from(*digit));
+    let number = if code < tuple::ZERO { stored + 1 - (1 << (8 * length)) } else { stored };
+    Some((number.to_string(), rest))
+}
+
 #[cfg(test)]
 mod tests {
+    use aspen_tables::value::Value;
+
     use super::*;
+
+    #[test]
+    fn key_of_a_row_shows_its_table_and_its_values() {
+        let name = |values: &[Value]| {
+            let key = layout::primary_key("stock", layout::ROWS, values).unwrap();
+            key_name(&Key::new(key).unwrap())
+        };
+        let values = [(-12).into(), "tea".into(), 0.into(), (-256).into(), u64::MAX.into()];
+        assert_eq!(name(&values), "stock (-12, tea, 0, -256, 18446744073709551615)");
+        assert!(name(&["a".into(), "b\0c".into()]).starts_with("@table/stock/row/{a}"));
+        assert!(name(&["a".into(), true.into()]).starts_with("@table/stock/row/{a}"));
+    }
 
     #[test]
     fn table_columns_fit_their_contents() {

@@ -9,10 +9,10 @@ mod delete_range;
 use std::time::Duration;
 
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{LeaseId, Owner, RequestId, Revision, ShardId, Timestamp, Version};
+use aspen_core::ids::{LeaseId, RequestId, Revision, ShardId, Timestamp, Version};
 use aspen_core::placement::copy_shard;
 use aspen_core::refusal::Refusal;
-use aspen_core::state::JobStep;
+use aspen_core::state::{JobStep, Payer};
 use aspen_core::transaction::{Expiry, Fingerprint, Operation, OperationResult, Transact, WriteOp};
 use aspen_protocol::Request;
 use bytes::Bytes;
@@ -141,10 +141,10 @@ impl Client {
         to_commit(self.submit(shard, Duration::ZERO, &mut request).await?.0)
     }
 
-    /// Like [`Self::commit`], for a step of a job that `payer` has started.
+    /// Like [`Self::commit`], for a step of a job.
     pub(crate) async fn commit_for(
         &self,
-        payer: Owner,
+        payer: Payer,
         transact: Transact,
     ) -> Result<Commit, Error> {
         let (shard, is_only) = self.home(&transact)?;

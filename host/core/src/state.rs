@@ -25,7 +25,7 @@ pub use change_log::{ChangeLog, ChangeLogStatus, Retention};
 pub use hash::{StateHash, Verification, hash_state};
 pub use internal::Internal;
 pub(crate) use internal::put_derived;
-pub use job::{Allow, Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask};
+pub use job::{Allow, Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask, Payer};
 pub use lease::{LeaseChanges, LeaseImage, Leases};
 pub use model::Model;
 pub use quota::{Amount, NextUsage, Quota, QuotaLimit, Quotas};

@@ -28,7 +28,8 @@ use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::limits::IDEMPOTENCY_RESULT_BYTES_MAX;
 use aspen_core::placement::{LayoutChange, PlacementChange};
 use aspen_core::state::{
-    CatalogChange, ChangeLogStatus, Job, NewTimer, Quota, TimerFilter, TimerPage, Verification,
+    CatalogChange, ChangeLogStatus, Job, NewTimer, Payer, Quota, TimerFilter, TimerPage,
+    Verification,
 };
 use aspen_core::transaction::{Claim, Read, Transact};
 use aspen_core::view::{Alias, At, Page, Record};
@@ -113,8 +114,8 @@ requests! {
         /// The id used to deduplicate retries. It must belong to a session on `shard`.
         request: RequestId,
         transact: Transact,
-        /// The principal whose budget pays for a step of its job. Ignored unless a node sends it.
-        payer: Owner,
+        /// Set for a step of a job. Ignored unless a node sends it.
+        payer: Payer,
     } as Write;
 
     /// Run a call on a coordinator instead of in apply. Must be sent to the leader of `shard`.
@@ -349,13 +350,13 @@ impl Request {
     }
 
     /// Returns the tenant that pays for this step of a job, if any.
-    pub fn payer(&self) -> Option<Owner> {
+    pub fn payer(&self) -> Option<Payer> {
         let payer = match self {
             Request::Write { command: Command::AdvanceJob(step), .. } => step.payer,
             Request::CrossShard { payer, .. } => *payer,
             _ => return None,
         };
-        Some(payer).filter(|payer| !payer.is_admin())
+        Some(payer).filter(|payer| !payer.owner.is_admin())
     }
 
     /// Turns a call for apply into a call for a coordinator, or the reverse.

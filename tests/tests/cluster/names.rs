@@ -119,6 +119,33 @@ async fn cluster_canary_gets_its_share_of_tags_and_the_same_ones_after_a_restart
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn cluster_concurrent_deployments_agree_on_every_shard_or_fail() {
+    let cluster = Cluster::with_shards(1, 8, Timing::default()).await;
+    let client = cluster.client().await;
+    let functions = client.functions();
+    let first = functions.upload("one", which(1)).await.unwrap();
+    let second = functions.upload("two", which(2)).await.unwrap();
+    let deploy = |hash| functions.set_alias("it", hash);
+    let mut errors = vec![];
+    for _ in 0..20 {
+        let (one, two) = futures::future::join(deploy(first), deploy(second)).await;
+        errors.extend(one.err().into_iter().chain(two.err()));
+        if !errors.is_empty() {
+            break;
+        }
+        let places = places(&client).await;
+        assert!(places.iter().all(|it| *it == places[0]), "{places:?}");
+    }
+    let [error] = &errors[..] else { panic!("the later deployment succeeds: {errors:?}") };
+    assert_eq!(error.kind(), ErrorKind::OutcomeUnknown);
+    assert!(error.to_string().contains("changed by two requests at once"), "{error}");
+    deploy(second).await.unwrap();
+    assert!(places(&client).await.iter().all(|is_second| *is_second));
+    client.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cluster_profile_switch_requires_support_on_every_node() {
     let cluster = Cluster::with_shards(3, 2, Timing::default()).await;
     let client = cluster.client().await;

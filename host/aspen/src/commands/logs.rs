@@ -14,7 +14,7 @@ use serde_json::{Value as Json, json};
 
 use crate::commands::names;
 use crate::failure::Failure;
-use crate::print::{Table, print_json, print_line, time as print_time, try_print};
+use crate::print::{Table, key_name, print_json, print_line, time as print_time, try_print};
 
 /// The number of contended keys shown for each function, except in JSON.
 const HOT_KEYS_SHOWN: usize = 3;
@@ -173,6 +173,7 @@ fn add_row(table: &mut Table, of: &FunctionStatistics, names: &[Name]) -> Vec<St
         faults.push(format!("{name} {}: {counts}", of.function));
     }
     for (key, count) in hot_keys.iter().take(HOT_KEYS_SHOWN) {
+        let key = key_name(key);
         faults.push(format!("{name} {}: at least {count} conflicts on {key}", of.function));
     }
     faults

@@ -1,7 +1,8 @@
 //! Lists, describes, updates and removes aliases and their components.
 //!
 //! Changes are applied shard by shard. After a partial failure, repeat the request to update the
-//! remaining shards.
+//! remaining shards. Concurrent changes of one alias can reach the shards in different orders. Each
+//! starts on shard 0, so the one that shard 0 no longer has at the end fails.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -14,7 +15,7 @@ use aspen_protocol::{ComponentInfo, request};
 use futures::FutureExt;
 
 use crate::arguments::to_name;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::functions::calls::to_component;
 use crate::handles::Functions;
 use crate::tables::dependents::Deployment;
@@ -45,7 +46,7 @@ impl Functions<'_> {
                 tables.check_removal(&name).boxed().await?;
             }
         }
-        let remove = &Command::RemoveName { name };
+        let remove = &Command::RemoveName { name: name.clone() };
         // A reshard may repeat the removal.
         let has_existed = &AtomicBool::new(false);
         let removed = self.client.update_all_shards(|client, shard| async move {
@@ -56,7 +57,9 @@ impl Functions<'_> {
                 _ => Err(Error::bad_outcome()),
             }
         });
-        removed.await.map(|_| has_existed.load(Ordering::Relaxed))
+        removed.await?;
+        self.confirm(&name, |alias| alias.is_none()).await?;
+        Ok(has_existed.load(Ordering::Relaxed))
     }
 
     /// Routes the calls for a percentage (1 to 100) of an alias's key tags to another uploaded
@@ -74,7 +77,9 @@ impl Functions<'_> {
         if let Some(tables) = self.tables.filter(|_| !self.allow.failing_timers) {
             tables.check_end_of_canary(&name).boxed().await?;
         }
-        self.update_alias(&Command::Canary { name, canary: None, source: None }).await
+        let end = Command::Canary { name: name.clone(), canary: None, source: None };
+        self.update_alias(&end).await?;
+        self.confirm(&name, |alias| alias.is_some_and(|it| it.canary.is_none())).await
     }
 
     /// Points `name` to a component from the history of the alias `source`. Behaves like
@@ -107,8 +112,33 @@ impl Functions<'_> {
                 "fuel limit is {limit}; the range is 1 to {ALIAS_FUEL_MAX}"
             )));
         }
-        self.update_alias(&Command::LimitFuel { name: to_name(name)?, limit: limit.map(Fuel::new) })
-            .await
+        let name = to_name(name)?;
+        let limit = limit.map(Fuel::new);
+        self.update_alias(&Command::LimitFuel { name: name.clone(), limit }).await?;
+        self.confirm(&name, |alias| alias.is_some_and(|it| it.fuel_limit == limit)).await
+    }
+
+    /// Fails unless an alias that has just been updated on every shard is still as expected.
+    async fn confirm(
+        self,
+        name: &Name,
+        is_expected: impl FnOnce(Option<Alias>) -> bool,
+    ) -> Result<(), Error> {
+        if name.is_staging() || self.client.router().all().count() == 1 {
+            return Ok(());
+        }
+        let alias = match self.history(name.as_str()).boxed().await {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            result => Some(result.map_err(|error| error.partial_if(true))?),
+        };
+        if is_expected(alias) {
+            return Ok(());
+        }
+        let reason = format!(
+            "alias {name} was changed by two requests at once, so its shards may differ; repeat \
+             the change that should remain"
+        );
+        Err(Error::new(ErrorKind::OutcomeUnknown, reason))
     }
 
     /// Proposes an alias change on every shard.
@@ -156,16 +186,27 @@ impl Functions<'_> {
     ) -> Result<(), Error> {
         let alias = deployment.alias;
         let Some(tables) = self.tables else { return store(alias.clone()).await };
-        match tables.prepare(deployment, component, uploaded).boxed().await? {
-            Prepared::Running(job) => tables.wait(job).boxed().await?,
-            Prepared::Direct => store(alias.clone()).await?,
+        let last_job = tables.last_job().boxed().await?;
+        let has_job = match tables.prepare(deployment, component, uploaded).boxed().await? {
+            Prepared::Running(job) => tables.wait(job).boxed().await.map(|()| true)?,
+            Prepared::Direct => store(alias.clone()).await.map(|()| false)?,
             Prepared::Staged => {
                 store(alias.staging(component.as_bytes())).await?;
-                tables.deploy_staged(deployment, component, source).boxed().await?;
+                tables.deploy_staged(deployment, component, source).boxed().await?
             }
-        }
+        };
         self.client.routes().evict(alias.as_str());
-        Ok(())
+        if has_job {
+            return Ok(());
+        }
+        let checked = tables.check_no_overlap(deployment, component, last_job).boxed().await;
+        checked.map_err(|error| error.partial_if(true))?;
+        let is_deployed = |alias: Alias| match (deployment.canary, &alias.canary) {
+            (None, None) => alias.current().component == component,
+            (Some(percent), Some(it)) => (it.target.component, it.percent) == (component, percent),
+            _ => false,
+        };
+        self.confirm(alias, |alias| alias.is_some_and(is_deployed)).await
     }
 
     /// Returns an alias's current and previous components.

@@ -3,8 +3,8 @@
 //! Guarantees that every transaction validates the descriptor that it was planned for, so the steps
 //! of a former leader are harmless, and that frequently written rows cannot starve a job.
 
-use aspen_core::ids::{Name, Owner};
-use aspen_core::state::JobStep;
+use aspen_core::ids::Name;
+use aspen_core::state::{JobStep, Payer};
 use aspen_core::val::Val;
 use aspen_tables::TableError;
 use aspen_tables::cbor::token::Token;
@@ -35,13 +35,13 @@ pub(super) struct CopyRows<'a> {
     pub removes_markers: bool,
     /// No transaction starts after this time.
     pub deadline: Option<Instant>,
-    pub payer: Owner,
+    pub payer: Payer,
 }
 
 /// Deletes obsolete keys, after moving any shadow rows among them over their stale rows.
 pub(super) struct Clean<'a> {
     pub table: &'a Descriptor,
-    pub payer: Owner,
+    pub payer: Payer,
 }
 
 impl Work for CopyRows<'_> {

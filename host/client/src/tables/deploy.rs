@@ -4,8 +4,9 @@
 //! plan -> stage the component -> check its dependents -> start a job -> follow the job
 //! ```
 //!
-//! Guarantees that a refused deployment changes nothing, and that repeating an interrupted one
-//! follows its job. Out of scope: running the job (`runner.rs`).
+//! Guarantees that a refused deployment changes nothing, that repeating an interrupted one follows
+//! its job, and that one without a job fails if a job overlapped it. Out of scope: running the job
+//! (`runner.rs`).
 
 use aspen_core::entry::Command;
 use aspen_core::function::Manifest;
@@ -14,6 +15,7 @@ use aspen_core::refusal::Refusal;
 use aspen_core::state::{Job, JobPhase, JobSpec, JobTask};
 use aspen_tables::evolve::Plan;
 use aspen_tables::schema::Schema;
+use futures::FutureExt;
 
 use super::dependents::{Deployment, schemas};
 use crate::arguments::to_name;
@@ -98,20 +100,59 @@ impl Tables<'_> {
             }
             if job.spec.staging() == Some(deployment.alias.staging(hash.as_bytes())) {
                 self.give_way(job.id, JobPhase::Finished).await?;
-            } else if is_own || schemas.iter().any(|it| job.spec.tables.contains(&it.name)) {
+            } else if is_own {
+                self.take_over_alias(&job).await?;
+            } else if schemas.iter().any(|it| job.spec.tables.contains(&it.name)) {
                 self.give_way(job.id, JobPhase::Cleaning).await?;
             }
         }
         Ok(None)
     }
 
-    /// Checks a staged component, and activates it.
+    /// Waits until a job has updated its alias, and keeps it from doing so again. A former leader
+    /// may still repeat the update, which fails once the staging alias is gone.
+    async fn take_over_alias(self, job: &Job) -> Result<(), Error> {
+        self.give_way(job.id, JobPhase::Cleaning).await?;
+        let Some(staging) = job.spec.staging() else { return Ok(()) };
+        let functions = self.client.functions().unchecked();
+        functions.remove_alias(staging.as_str()).boxed().await.map(drop)
+    }
+
+    /// Returns the id of the latest job that the client may see, or 0.
+    pub(crate) async fn last_job(self) -> Result<u64, Error> {
+        Ok(self.jobs().await?.iter().map(|job| job.id).max().unwrap_or(0))
+    }
+
+    /// Fails if a job after `last_job` may have missed a deployment that has just been made.
+    pub(crate) async fn check_no_overlap(
+        self,
+        deployment: Deployment<'_>,
+        hash: ComponentHash,
+        last_job: u64,
+    ) -> Result<(), Error> {
+        for job in self.jobs().await?.into_iter().filter(|job| job.id > last_job) {
+            let overlaps = if job.spec.alias() == Some(deployment.alias) {
+                !matches!(job.spec.task, JobTask::Deploy { component, canary, .. }
+                    if (component, canary) == (hash, deployment.canary))
+            } else {
+                let schemas = self.manifest(hash).await?.as_ref().map(schemas).transpose()?;
+                schemas.iter().flatten().any(|it| job.spec.tables.contains(&it.name))
+            };
+            if overlaps {
+                let reason = format!("{job} started at the same time; deploy again");
+                return Err(Error::new(ErrorKind::Conflict, reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks a staged component, and activates it. Returns true if that took a job.
     pub(crate) async fn deploy_staged(
         self,
         deployment: Deployment<'_>,
         component: ComponentHash,
         source: Option<Name>,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         let Deployment { alias, canary, allow } = deployment;
         let functions = self.client.functions().unchecked();
         let staging = alias.staging(component.as_bytes());
@@ -133,7 +174,7 @@ impl Tables<'_> {
             functions.update_alias(&assign(alias, component, canary, source)).await.map(|()| None)
         };
         match started.await {
-            Ok(Some(id)) => self.wait(id).await,
+            Ok(Some(id)) => self.wait(id).await.map(|()| true),
             Err(error) if error.kind() == ErrorKind::OutcomeUnknown => Err(error),
             result => {
                 let is_needed =
@@ -142,7 +183,7 @@ impl Tables<'_> {
                     // If this fails, the cluster removes the alias later.
                     let _ = functions.remove_alias(staging.as_str()).await;
                 }
-                result.map(drop)
+                result.map(|_| false)
             }
         }
     }
@@ -151,7 +192,11 @@ impl Tables<'_> {
     pub(crate) async fn wait_for_alias(self, alias: &Name) -> Result<(), Error> {
         for job in self.jobs().await? {
             if job.is_running() && job.spec.alias() == Some(&alias.base()) {
-                self.give_way(job.id, JobPhase::Cleaning).await?;
+                if alias.is_staging() {
+                    self.give_way(job.id, JobPhase::Cleaning).await?;
+                } else {
+                    self.take_over_alias(&job).await?;
+                }
             }
         }
         Ok(())

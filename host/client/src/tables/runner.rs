@@ -10,10 +10,10 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;
 use aspen_core::function::Manifest;
-use aspen_core::ids::{ComponentHash, Name, Owner};
+use aspen_core::ids::{ComponentHash, Name};
 use aspen_core::key::{KeyRange, escape};
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask};
+use aspen_core::state::{Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask, Payer};
 use aspen_core::transaction::TransactionBuilder;
 use aspen_net::Backoff;
 use aspen_tables::descriptor::{Descriptor, TableState};
@@ -328,7 +328,6 @@ impl Runner<'_> {
     /// Removes what the change has made obsolete or, after a failure, what it has built.
     async fn clean(&mut self) -> Result<(), Error> {
         self.distribute().await?;
-        // From now on, a former leader's late activation cannot undo a later deployment.
         if let Some(staging) = self.job.spec.staging() {
             self.tables.client.functions().unchecked().remove_alias(staging.as_str()).await?;
         }
@@ -354,7 +353,7 @@ impl Runner<'_> {
     }
 
     async fn delete(&mut self, table: &Descriptor, range: KeyRange) -> Result<(), Error> {
-        let work = Clean { table, payer: self.job.owner };
+        let work = Clean { table, payer: Payer { owner: self.job.owner, is_urgent: false } };
         let mut scan = self.scan(range).await?;
         while let Some(keys) = next_chunk(&mut scan, CHUNK_KEYS_MAX).await? {
             let rejected = self.tables.rewrite(&table.name, &work, tasks(&keys)).await?.pop();
@@ -373,9 +372,8 @@ impl Runner<'_> {
         let (_, _, staging) = deployment(&self.job.spec)?;
         let alias = &staging;
         let removes_markers = keys == MARKERS;
-        // Paused writes must not wait for a budget.
         let payer =
-            if self.job.phase == JobPhase::Draining { Owner::ADMIN } else { self.job.owner };
+            Payer { owner: self.job.owner, is_urgent: self.job.phase == JobPhase::Draining };
         let mut count = 0;
         for table in &self.descriptors.clone() {
             let schema = schemas.iter().find(|schema| schema.name == table.name);
@@ -525,7 +523,7 @@ impl Runner<'_> {
             job: Some(job.clone()),
             transact,
             checks_quotas,
-            payer: job.owner,
+            payer: Payer { owner: job.owner, is_urgent: true },
             deleted_bytes: 0,
         };
         self.tables.commit_step(Job::SHARD, step).await.map_err(over_quota)?;

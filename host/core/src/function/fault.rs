@@ -170,4 +170,12 @@ mod tests {
         check(GuestFault::ResultTooLarge, &["failed: x"], &GuestFault::ResultTooLarge.to_string());
         check(GuestFault::OutOfFuel, &["failed: in function f"], "out of fuel: in function f");
     }
+
+    #[test]
+    fn fault_outside_the_key_scope_names_the_table() {
+        let keys = "@table/stock/schema/{0}".parse().unwrap();
+        let message = GuestFault::OutOfScope { keys }.to_string();
+        assert!(message.starts_with("accessed table stock, "), "{message}");
+        assert!(message.contains("add @table/stock/* "), "{message}");
+    }
 }

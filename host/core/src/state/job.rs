@@ -118,10 +118,18 @@ pub struct JobStep {
     pub transact: Transact,
     /// False for the steps that must succeed, such as those that free space.
     pub checks_quotas: bool,
-    /// The principal whose budget pays for the step.
-    pub payer: Owner,
+    pub payer: Payer,
     /// The size of the values that the step deletes, which the payer is charged for.
     pub deleted_bytes: u64,
+}
+
+/// The principal whose budget pays for a step of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Payer {
+    pub owner: Owner,
+    /// True if the step does not wait for the budget, and may overdraw it. A job must always be
+    /// able to record its progress, and to end a pause of writes.
+    pub is_urgent: bool,
 }
 
 impl Job {

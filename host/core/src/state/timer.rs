@@ -272,6 +272,9 @@ impl LastRun {
         match &self.ended {
             Ok(CallEndKind::Returned) => None,
             Ok(CallEndKind::Aborted) => Some("the function returned an error".into()),
+            Ok(CallEndKind::Faulted(fault @ GuestFault::Table)) => Some(format!(
+                "{fault}: `aspen function logs` names it; after a migration, deploy this alias too"
+            )),
             Ok(CallEndKind::Faulted(fault)) => Some(fault.to_string()),
             Err(refusal) => Some(refusal.to_string()),
         }

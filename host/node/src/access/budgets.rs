@@ -10,10 +10,10 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use aspen_core::apply::resolve;
-use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Fuel, Owner, ShardId};
 use aspen_core::key::{Key, KeyRange, Pattern};
+use aspen_core::state::Payer;
 use aspen_core::transaction::{Operation, Read};
 use aspen_protocol::request::SetBudget;
 use aspen_protocol::{BudgetUsage, ErrorReply, Request, cost};
@@ -77,20 +77,18 @@ async fn default_scope(
 /// Charges a step of a job to the tenant that started it. Returns that tenant if it has a budget.
 pub async fn admit_step(
     access: &AccessControl,
-    payer: Owner,
+    payer: Payer,
     step: &Request,
     bytes: usize,
 ) -> Result<Option<Owner>, ErrorReply> {
-    let Some(account) = access.grants.budgeted(payer) else { return Ok(None) };
+    let Some(account) = access.grants.budgeted(payer.owner) else { return Ok(None) };
     let units = cost::before(step, bytes);
-    match step {
-        // A job must always be able to record its progress, and to end a pause of writes.
-        Request::Write { command: Command::AdvanceJob(step), .. } if step.job.is_some() => {
-            account.meter.charge(units)
-        }
-        _ => account.meter.admit(units).await?,
+    if payer.is_urgent {
+        account.meter.charge(units);
+    } else {
+        account.meter.admit(units).await?;
     }
-    Ok(Some(payer))
+    Ok(Some(payer.owner))
 }
 
 /// Deducts `units` from either all of the meters or none.

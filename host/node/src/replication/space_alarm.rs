@@ -61,6 +61,7 @@ pub fn shed_large_write(replica: &Replica, command: Command) -> Command {
     let is_large = match &command {
         Command::Upload(_) | Command::UploadPart(_) => true,
         Command::Transact(transact) => is_large_put(transact),
+        Command::AdvanceJob(step) => step.checks_quotas && is_large_put(&step.transact),
         _ => false,
     };
     if is_large && is_raised(replica) {

@@ -48,7 +48,8 @@ pub async fn send(
             "a node of {shard} is low on disk space: see `aspen status`"
         ))),
         Outcome::Refused(Refusal::JobRunning { id }) => Err(ReshardError::Impossible(format!(
-            "schema change {id} is running: wait for it, and reshard again"
+            "schema change {id} is running: wait for it, and reshard again; if a tenant started \
+             it, a larger budget makes it finish sooner"
         ))),
         Outcome::Refused(refusal @ (Refusal::TooManyLeases | Refusal::TooManyQuotas)) => {
             Err(ReshardError::Impossible(format!("{shard}: {refusal}; use more shards")))

@@ -438,6 +438,28 @@ fn process_backup_resumes_at_the_same_timestamp_after_a_kill() {
 }
 
 #[test]
+fn process_interrupted_backup_reports_what_it_keeps_and_when_it_starts_over() {
+    let node = Node::start(2);
+    node.with_client(async |client| {
+        for number in 0..100 {
+            client.put(format!("{{large}}/{number}"), vec![b'x'; 200_000]).await.unwrap();
+        }
+    });
+    let backup = node.file("backup");
+    let has_saved_a_shard = || {
+        let pending = std::fs::read_to_string(Path::new(&backup).join("begun.json"));
+        pending.is_ok_and(|text| text.contains("\"records\": [\n"))
+    };
+    let make = ["backup", &backup, "--rate", "256KiB"];
+    let (_, errors) = interrupt(aspen(&node.dir).args(make), has_saved_a_shard);
+    assert!(errors.contains("interrupted after 1 of 2 shards"), "{errors}");
+    node.does("cluster retention --time 0s");
+    node.does("put late x");
+    node.warns(&format!("backup {backup}"), "the backup started over");
+    assert!(node.does(&format!("backup check {backup}")).starts_with("valid: 101 keys"));
+}
+
+#[test]
 fn process_routing_and_live_queries_work_after_a_restore_under_a_quota() {
     let node = Node::start(3);
     let [shop, backup, data] = ["shop.wasm", "backup", "new"].map(|name| node.file(name));

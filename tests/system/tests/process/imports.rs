@@ -43,11 +43,25 @@ fn process_import_reads_what_postgresql_writes() {
     import_from(program.env("COPY", copy), &format!("{columns} --copy-text"));
 
     let names = columns.trim_start_matches(" --columns ");
-    let create = format!("CREATE TABLE a AS SELECT 1; CREATE TABLE \"Staff\" ({names}) AS");
-    let create = copy.replace("COPY", &create).replace("TO STDOUT", "");
+    let create = format!("CREATE TABLE a ({names}) AS");
+    let create = copy.replace("COPY", &create).replace("TO STDOUT", "")
+        + r#"; CREATE TABLE "Staff" (LIKE a) PARTITION BY LIST (id);
+        CREATE TABLE first PARTITION OF "Staff" FOR VALUES IN (1);
+        CREATE TABLE rest PARTITION OF "Staff" DEFAULT; INSERT INTO "Staff" TABLE a"#;
     let mut dump = Command::new("sh");
-    dump.args(["-c", r#"exec 3>&1; pg_virtualenv -t sh -c 'psql -Xc "$SQL"; pg_dump >&3' >&2"#]);
+    let script = r#"psql -Xc "$SQL"; pg_dump --load-via-partition-root >&3"#;
+    dump.args(["-c", &format!("exec 3>&1; pg_virtualenv -t sh -c '{script}' >&2")]);
     import_from(dump.env("PGPORT", "25432").env("SQL", create), " --copy-text");
+}
+
+#[test]
+fn process_import_reports_a_second_table_of_the_same_name_in_a_dump() {
+    let node = Node::start(1);
+    create(&node, "staff", "id u32", &["id"], json!([]));
+    let block = |schema| format!("COPY {schema}.staff (id) FROM stdin;\n1\n\\.\n");
+    let dump = format!("--\n-- PostgreSQL database dump\n{}{}", block("old"), block("public"));
+    let line = format!("table import staff {} --copy-text --dry-run", write(&node, "dump", dump));
+    node.fails(&line, 2, "line 6: the dump also has public.staff (id)");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Migrations on the command line, and the copies that are made around them.
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use aspen_client::FirstRun;
 use aspen_client::tables::{Field, Schema, Type};
@@ -9,7 +9,9 @@ use aspen_tests::tables::{
     INDEXES, ITEM, args, audit, component, key, schema, stall_jobs, stalled_job,
 };
 
-use crate::server::aspen;
+use crate::javascript::require_node;
+use crate::python::assemble;
+use crate::server::{aspen, reported};
 use crate::tables::{json, now, write};
 use crate::txn::Node;
 
@@ -75,6 +77,41 @@ fn process_doctor_reports_a_failed_migration_until_it_is_dismissed() {
     assert!(node.run(&["cluster", "doctor"]).1.contains("alias item needs a deployment"));
     assert!(node.does(&upload(&node, &schema(2, &[]))).contains("function does not run"));
     node.does("cluster doctor");
+}
+
+#[test]
+fn process_refusal_names_the_option_of_each_language() {
+    let python = "import aspen, pathlib, sys
+upload, code = aspen.connect(sys.argv[1]).functions.upload, pathlib.Path(sys.argv[2])
+try:
+    upload('item', code)
+except aspen.FailedPrecondition as error:
+    print(error)
+upload('item', code, allow_data_loss=True)";
+    let javascript = "import { connect } from 'aspen';
+        import { readFileSync } from 'node:fs';
+        const client = await connect(process.argv[1]);
+        const code = readFileSync(process.argv[2]);
+        await client.functions.upload('item', code).catch((error) => console.log(error.message));
+        await client.functions.upload('item', code, { allowDataLoss: true });
+        await client.close();";
+    require_node();
+    let packages = tempfile::tempdir().unwrap();
+    assemble(packages.path());
+    let mut next = schema(2, &[]);
+    next.fields[4] = Field::new("level", Type::U64);
+    for (program, args, option) in [
+        ("python3", ["-B", "-c", python], "allow_data_loss=True"),
+        ("node", ["--input-type=module", "-e", javascript], "allowDataLoss: true"),
+    ] {
+        let node = start();
+        let mut command = Command::new(program);
+        command.args(args).arg(&node.dir).arg(write(&node, "next.wasm", component(&next)));
+        command.current_dir(&packages).env("PYTHONPATH", packages.path());
+        let (code, output, errors) = reported(command.output().unwrap());
+        assert!(code == 0 && output.contains(option) && !output.contains("--"), "{output}{errors}");
+        assert!(node.does("table export item --csv").contains("level"));
+    }
 }
 
 #[test]

@@ -73,8 +73,16 @@ pub struct Reader<R> {
     /// True if a row did not state its version.
     has_assumed_version: bool,
     has_skipped_index: bool,
-    /// True if the rows are a block in the output of `pg_dump`.
-    is_dump: bool,
+    /// The current block, if the input is the output of `pg_dump`.
+    block: Option<Block>,
+}
+
+/// The header of a table's rows in a dump. A partitioned table has one for each partition.
+#[derive(PartialEq)]
+struct Block {
+    /// The table's name, qualified by its schema.
+    name: String,
+    columns: Vec<String>,
 }
 
 /// A column of a CSV file that is not skipped.
@@ -151,7 +159,7 @@ impl<R: BufRead> Reader<R> {
             table,
             mapping,
             csv: None,
-            is_dump: false,
+            block: None,
             rows,
             has_assumed_version,
             has_skipped_index,
@@ -162,10 +170,15 @@ impl<R: BufRead> Reader<R> {
             }
             let mut names = options.columns.clone();
             let start = reader.records.input.fill_buf().map_err(|error| error.to_string())?;
-            reader.is_dump = options.copy_text && start.starts_with(DUMP_START);
-            if reader.is_dump {
-                let dumped = reader.records.find_block(&reader.table.name)?;
-                names = if names.is_empty() { dumped } else { names };
+            if options.copy_text && start.starts_with(DUMP_START) {
+                let table = &reader.table.name;
+                let mut others = vec![];
+                let block = reader.records.find_block(table, &mut others)?.ok_or_else(|| {
+                    format!("the dump has no COPY for {table}; it has [{}]", others.join(", "))
+                })?;
+                eprintln!("aspen: note: reading the rows of {}", block.name);
+                names = if names.is_empty() { block.columns.clone() } else { names };
+                reader.block = Some(block);
             }
             if names.is_empty() {
                 if !reader.records.start(false)? {
@@ -184,22 +197,10 @@ impl<R: BufRead> Reader<R> {
 
     /// Returns the next row, or `None` at the end of the input.
     pub fn read(&mut self) -> Result<Option<Entry>, String> {
-        let Self { records, table, mapping, .. } = self;
-        if !records.start(self.csv.as_ref().is_some_and(|(_, columns)| columns.len() == 1))? {
-            return if self.is_dump {
-                Err("the dump ends within the table".into())
-            } else {
-                Ok(None)
-            };
-        }
-        if self.csv.as_ref().is_some_and(|it| it.0.copy_text) && records.is_end_of_block() {
-            if !self.is_dump && records.start(false)? {
-                return Err(format!("line {}: the input continues after \\.", records.start));
-            }
-            // A closed pipe would make pg_dump fail.
-            std::io::copy(&mut records.input, &mut std::io::sink()).map_err(|it| it.to_string())?;
+        if !self.start_row()? {
             return Ok(None);
         }
+        let Self { records, table, mapping, .. } = self;
         let fields = match &mut self.csv {
             Some((options, columns)) => {
                 let cells = records.split(options)?;
@@ -214,6 +215,36 @@ impl<R: BufRead> Reader<R> {
         });
         self.rows += 1;
         Ok(Some(Entry { line: records.start, bytes: records.text.len(), row }))
+    }
+
+    /// Reads the first line of the next row. Returns false if there is none.
+    fn start_row(&mut self) -> Result<bool, String> {
+        let Self { records, table, csv, block, .. } = self;
+        while records.start(csv.as_ref().is_some_and(|(_, columns)| columns.len() == 1))? {
+            if !(csv.as_ref().is_some_and(|it| it.0.copy_text) && records.is_end_of_block()) {
+                return Ok(true);
+            }
+            let Some(block) = block else {
+                return match records.start(false)? {
+                    true => Err(format!("line {}: the input continues after \\.", records.start)),
+                    false => Ok(false),
+                };
+            };
+            let Some(next) = records.find_block(&table.name, &mut vec![])? else {
+                return Ok(false);
+            };
+            if next != *block {
+                return Err(format!(
+                    "line {}: the dump also has {} ({}), which differs from the {} that was read; \
+                     select one table with `pg_dump --table`, or with COPY",
+                    records.start,
+                    next.name,
+                    next.columns.join(", "),
+                    block.name
+                ));
+            }
+        }
+        if block.is_some() { Err("the dump ends within the table".into()) } else { Ok(false) }
     }
 
     /// Returns what has been assumed about the rows so far.
@@ -312,21 +343,24 @@ impl<R: BufRead> Records<R> {
         }
     }
 
-    /// Skips to the rows of a table in a dump. Returns the names of their columns.
-    fn find_block(&mut self, table: &str) -> Result<Vec<String>, String> {
-        let mut others = vec![];
+    /// Skips to the next rows of a table in a dump. Adds the tables before them to `others`.
+    fn find_block(
+        &mut self,
+        table: &str,
+        others: &mut Vec<String>,
+    ) -> Result<Option<Block>, String> {
         while self.start(false)? {
             let line = String::from_utf8_lossy(self.text.trim_ascii_end()).replace('"', "");
             let copy = line.strip_prefix("COPY ").and_then(|it| it.strip_suffix(") FROM stdin;"));
             let Some((name, columns)) = copy.and_then(|it| it.split_once(" (")) else { continue };
             if similar(name.rsplit('.').take(1), table).is_some() {
-                eprintln!("aspen: note: reading the rows of {name}");
-                return Ok(columns.split(", ").map(String::from).collect());
+                let columns = columns.split(", ").map(String::from).collect();
+                return Ok(Some(Block { name: name.into(), columns }));
             }
             others.push(name.to_string());
             while self.start(true)? && !self.is_end_of_block() {}
         }
-        Err(format!("the dump has no COPY for {table}; it has [{}]", others.join(", ")))
+        Ok(None)
     }
 
     fn is_end_of_block(&self) -> bool {

@@ -12,7 +12,7 @@ use aspen_protocol::{
     ClientUsage, ClusterInfo, NodeMetrics, NodeStatus, ReplicaStatus, RequestKind,
 };
 
-use crate::print::{size, time};
+use crate::print::{key_name, size, time};
 use aspen_server::health::Diagnosis;
 
 /// One sample of all nodes.
@@ -404,7 +404,7 @@ impl Change<'_> {
         let mut all: Vec<_> = all.into_iter().collect();
         all.sort_by_key(|(_, (_, count))| std::cmp::Reverse(*count));
         let row = |(key, (rate, count))| {
-            vec![Cell::number(rate), Cell::count(count as usize), Cell::text(key)]
+            vec![Cell::number(rate), Cell::count(count as usize), Cell::text(key_name(key))]
         };
         Table {
             name: "conflicts",

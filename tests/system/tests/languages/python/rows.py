@@ -169,4 +169,4 @@ class Fare:
     cents: U32
 
 
-fares = Table(Fare, tag="id", replicated=True)
+fares = Table(Fare, tag="id", replicated=True, renamed_from={"cents": "price"})

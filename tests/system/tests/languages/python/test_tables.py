@@ -37,6 +37,10 @@ class DeclarationTest(unittest.TestCase):
         cases = schema["fields"][6]["type"]["list"]["variant"]
         self.assertEqual(list(cases), ["open", "moved", "noted"])
 
+    def test_schema_has_former_names(self) -> None:
+        former = [field.get("renamed_from") for field in SCHEMAS["fare"]["fields"]]
+        self.assertEqual(former, [None, ["price"]])
+
     def test_unsupported_type_is_reported_with_its_field(self) -> None:
         for hint in (set[str], list, dict[int, str], int | str, Any, Tree):
             with self.subTest(hint), self.assertRaisesRegex(TypeError, "^Bad.field: "):

@@ -112,6 +112,10 @@ test('omitted fields get their defaults, and an empty option stays empty', async
   );
 });
 
+test('schema has the former name of a field', () => {
+  assert.deepEqual(schemaOf('fare').fields[1].renamed_from, ['net_price']);
+});
+
 test('replicated table is readable under any tag', async () => {
   assert.equal(schemaOf('fare').replicated, true);
   const shard = new Harness();

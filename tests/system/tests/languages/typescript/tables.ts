@@ -94,6 +94,7 @@ export const fares = table('fare', {
   fields: { id: t.u32, cents: t.u32 },
   tag: 'id',
   replicated: true,
+  renamedFrom: { cents: 'netPrice' },
 });
 
 /** Never called: the build fails if the compiler accepts one of the marked lines. */
