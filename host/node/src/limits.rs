@@ -444,7 +444,7 @@ pub const SNAPSHOT_INTERVAL: u64 = 100_000;
 pub const LOG_KEEP: u64 = 20_000;
 
 /// Base limit on the total size of a node's Raft logs; half of the node's total state size is added
-/// to it. In a typical cluster, all 8 shards can reach the limits set by [`LOG_SINCE_DIVISOR`] and
+/// to it. Eight replicas can all reach the limits set by [`LOG_SINCE_DIVISOR`] and
 /// [`LOG_KEPT_DIVISOR`], leaving about half of the space for writes that arrive while snapshots are
 /// being built.
 pub const LOG_BYTES_MAX: u64 = 1 << 30;

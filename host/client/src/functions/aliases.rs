@@ -46,7 +46,13 @@ impl Functions<'_> {
                 tables.check_removal(&name).boxed().await?;
             }
         }
-        let remove = &Command::RemoveName { name: name.clone() };
+        let has_existed = self.remove_from_shards(name.clone()).await?;
+        self.confirm(&name, |alias| alias.is_none()).await.map(|()| has_existed)
+    }
+
+    /// Removes an alias without checks. Returns false if no shard had it.
+    pub(crate) async fn remove_from_shards(self, name: Name) -> Result<bool, Error> {
+        let remove = &Command::RemoveName { name };
         // A reshard may repeat the removal.
         let has_existed = &AtomicBool::new(false);
         let removed = self.client.update_all_shards(|client, shard| async move {
@@ -57,9 +63,7 @@ impl Functions<'_> {
                 _ => Err(Error::bad_outcome()),
             }
         });
-        removed.await?;
-        self.confirm(&name, |alias| alias.is_none()).await?;
-        Ok(has_existed.load(Ordering::Relaxed))
+        removed.await.map(|_| has_existed.load(Ordering::Relaxed))
     }
 
     /// Routes the calls for a percentage (1 to 100) of an alias's key tags to another uploaded

@@ -114,8 +114,7 @@ impl Tables<'_> {
     async fn take_over_alias(self, job: &Job) -> Result<(), Error> {
         self.give_way(job.id, JobPhase::Cleaning).await?;
         let Some(staging) = job.spec.staging() else { return Ok(()) };
-        let functions = self.client.functions().unchecked();
-        functions.remove_alias(staging.as_str()).boxed().await.map(drop)
+        self.client.functions().remove_from_shards(staging).boxed().await.map(drop)
     }
 
     /// Returns the id of the latest job that the client may see, or 0.

@@ -10,6 +10,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use aspen_core::apply::resolve;
+use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::ids::{Caller, Fuel, Owner, ShardId};
 use aspen_core::key::{Key, KeyRange, Pattern};
