@@ -51,17 +51,29 @@ fn process_import_reads_what_postgresql_writes() {
     let mut dump = Command::new("sh");
     let script = r#"psql -Xc "$SQL"; pg_dump --load-via-partition-root >&3"#;
     dump.args(["-c", &format!("exec 3>&1; pg_virtualenv -t sh -c '{script}' >&2")]);
-    import_from(dump.env("PGPORT", "25432").env("SQL", create), " --copy-text");
+    import_from(dump.env("PGPORT", "25432").env("SQL", create), "");
 }
 
 #[test]
-fn process_import_reports_a_second_table_of_the_same_name_in_a_dump() {
+fn process_import_reads_one_table_of_a_dump() {
     let node = Node::start(1);
     create(&node, "staff", "id u32", &["id"], json!([]));
-    let block = |schema| format!("COPY {schema}.staff (id) FROM stdin;\n1\n\\.\n");
-    let dump = format!("--\n-- PostgreSQL database dump\n{}{}", block("old"), block("public"));
-    let line = format!("table import staff {} --copy-text --dry-run", write(&node, "dump", dump));
-    node.fails(&line, 2, "line 6: the dump also has public.staff (id)");
+    let import = |names: &[&str]| {
+        let block = |(id, name)| format!("COPY {name} (id) FROM stdin;\n{id}\n\\.\n");
+        let blocks: String = names.iter().enumerate().map(block).collect();
+        let dump = format!("--\n-- PostgreSQL database dump\n{blocks}");
+        format!("table import staff {}", write(&node, "dump", dump))
+    };
+    node.fails(&import(&["old.staff"]), 2, "pass one of [old.staff] to --from-table");
+    node.fails(&import(&[]), 2, "without --inserts");
+    let similar = import(&["public.Staff", "public.staff"]) + " --dry-run";
+    node.fails(&similar, 2, "line 6: the dump also has public.staff (id)");
+    let line = import(&["old.staff", "public.staff", "public.people"]);
+    node.warns(&line, "reading the rows of public.staff");
+    node.warns(&format!("{line} --from-table people"), "reading the rows of public.people");
+    assert_eq!(node.does("table export staff --csv"), "id,$version\n1,1\n2,1");
+    node.fails(&format!("table import staff {}", write(&node, "dump", "PGDMP")), 2, "pg_restore");
+    node.fails(&format!("table import staff {}", write(&node, "a.csv", "id\nNA")), 2, "see --null");
 }
 
 #[test]

@@ -164,11 +164,17 @@ fn process_sql_is_exact_or_says_that_it_is_not() {
         ("select count(*) from t where at < '2030-1-2' or n = 1", "is compared as text"),
         ("select count(*) from t where at < '2030-02-30'", "is compared as text"),
         ("select count(*) from t where id = '5'", "t.id is a number"),
+        ("select count(*) from t where price = 'abc'", "t.price is a number"),
         ("with c(a, b, c, d, e) as (select t.* from t) select max(b * 3) from c", "on decimals"),
         ("select max(n * 9223372036854775807) from t", "large integers"),
     ] {
         reports(&node, sql, 0, warning);
     }
+
+    assert_eq!(rows(&node, "select floor(price), sqrt(16) from t where id = 0"), "10.0,4.0");
+    reports(&node, "select extract(year from at) from t", 2, "SQLite has strftime(");
+    reports(&node, "select n::int from t", 2, "SQLite has CAST(");
+    reports(&node, "select 1 from public.t", 2, "tables have no schema");
 
     let (max, time) = (u64::MAX, "2030-01-01T00:00:00Z");
     let large = format!(

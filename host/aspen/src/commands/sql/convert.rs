@@ -264,6 +264,8 @@ pub fn mismatch(ty: &Type, value: ValueRef<'_>) -> Option<&'static str> {
         (ty @ Type::U64, ValueRef::Text(_)) if typed(ty, value).is_none() => {
             "a number, without quotes"
         }
+        (Type::F32 | Type::F64 | Type::Decimal(_), _) if is_word => "a number",
+        (ty, _) if is_word && ty.integers().is_some() => "a number",
         (Type::Bool, _) if is_word => "true or false, without quotes",
         (Type::F32, ValueRef::Real(it)) if f64::from(it as f32) != it => {
             "a 32-bit float, which cannot have that value"

@@ -19,12 +19,17 @@ const KEYWORDS: &str = "select distinct all from where and or not between when t
 const COUNTING: &str = "count length instr rank dense_rank row_number ntile typeof sign";
 
 /// Functions that compute in floating point.
-const ROUNDING: &str = "avg total round";
+const ROUNDING: &str = "avg total round mod pow power";
 
 const DATE_FUNCTIONS: &str = "date datetime time julianday unixepoch strftime timediff";
 
 /// Functions that can return a date without a time.
 const DAY_FUNCTIONS: &str = "date strftime substr substring";
+
+/// Functions whose results are text, and those whose results are numbers. Unlike a column, such a
+/// result does not convert the value that it is compared with.
+const TEXT_FUNCTIONS: &str = "date datetime time strftime substr substring lower upper trim";
+const NUMBER_FUNCTIONS: &str = "count sum avg total length round abs floor ceil unixepoch";
 
 /// Types of other databases, to which SQLite gives numeric affinity.
 const TIME_TYPES: &str = "date datetime time timestamp timestamptz";
@@ -87,6 +92,19 @@ pub fn warnings(
     };
     if tokens.windows(3).any(casts_to_time) {
         let warning = "a cast to a date or time keeps only the year; use date() or datetime()";
+        analysis.warnings.insert(warning.into());
+    }
+    let casts_to_numeric = |it: &[Token<'_>]| {
+        it[0].is("as") && it[1].is("numeric decimal") && matches!(it[2], Token::Symbol("(" | ")"))
+    };
+    if tokens.windows(3).any(casts_to_numeric) {
+        let warning = "a cast as numeric neither rounds nor prevents integer division; use \
+                       round(), or cast as real";
+        analysis.warnings.insert(warning.into());
+    }
+    if (0..tokens.len()).any(|at| has_wrong_kind(tokens, at)) {
+        let warning = "the result of a function is compared with a value of the wrong kind; any \
+                       text, such as a result of strftime(), is greater than any number";
         analysis.warnings.insert(warning.into());
     }
     analysis.warnings
@@ -250,26 +268,58 @@ impl Analysis<'_> {
 /// Returns true if a token is a time that is compared with a computed one, which lacks the
 /// collation of a column, and if their different formats can change the result.
 fn is_compared_as_text(tokens: &[Token<'_>], at: usize) -> bool {
-    let Token::Text(text) = tokens[at] else { return false };
-    let Some((date, time)) = text.split_at_checked(10) else { return false };
-    if !date.split('-').map(str::len).eq([4, 2, 2]) || date.contains(char::is_alphabetic) {
-        return false;
-    }
-    // A prefix sorts before the same instant, which is harmless for `<` and `>=`.
-    let (left, is_prefix_safe) = match &tokens[..at] {
+    let time = match tokens[at..] {
+        [Token::Text(text), ..] => {
+            let Some((date, time)) = text.split_at_checked(10) else { return false };
+            if !date.split('-').map(str::len).eq([4, 2, 2]) || date.contains(char::is_alphabetic) {
+                return false;
+            }
+            time
+        }
+        [function, Token::Symbol("("), ..] if function.is("date") => "",
+        _ => return false,
+    };
+    let Some((left, is_prefix_safe)) = compared(&tokens[..at]) else { return false };
+    let Some(expression) = computation(tokens, left) else { return false };
+    let is_day = expression.iter().any(|it| it.is(DAY_FUNCTIONS));
+    time.contains(['T', 'Z', '+', '-'])
+        || (expression[0].is("date") && !time.is_empty())
+        || (time.len() < " 00:00:00".len() && !is_prefix_safe && !is_day)
+}
+
+/// Returns true if a token is a number that is compared with computed text, or the reverse.
+fn has_wrong_kind(tokens: &[Token<'_>], at: usize) -> bool {
+    let functions = match tokens[at] {
+        Token::Number(_) => TEXT_FUNCTIONS,
+        Token::Text(_) => NUMBER_FUNCTIONS,
+        _ => return false,
+    };
+    let is_operator = |token: Option<&Token<'_>>| {
+        matches!(token, Some(Token::Symbol("+" | "-" | "*" | "/" | "%" | "|")))
+    };
+    let Some((left, _)) = compared(&tokens[..at]) else { return false };
+    let Some(call) = computation(tokens, left) else { return false };
+    // An operator next to either side converts it.
+    let mut preceding = tokens.windows(call.len() + 1).filter(|it| it[1..] == *call);
+    call[0].is(functions)
+        && !is_operator(tokens.get(at + 1))
+        && !preceding.any(|it| is_operator(it.first()))
+}
+
+/// Returns what precedes the comparison operator at the end of `before`, and true for `<` and `>=`.
+/// For those, it is harmless that a date sorts before the same instant with a time.
+fn compared<'t, 'a>(before: &'t [Token<'a>]) -> Option<(&'t [Token<'a>], bool)> {
+    Some(match before {
         [left @ .., between, _, and] if between.is("between") && and.is("and") => (left, false),
         [left @ .., between] if between.is("between") => (left, true),
+        [left @ .., word, Token::Symbol("(")] if word.is("in") => (left, false),
         [left @ .., Token::Symbol(">"), Token::Symbol("=")] | [left @ .., Token::Symbol("<")] => {
             (left, true)
         }
         [left @ .., Token::Symbol("<" | "!" | "="), Token::Symbol("=" | ">")]
         | [left @ .., Token::Symbol("=" | ">")] => (left, false),
-        _ => return false,
-    };
-    let Some(expression) = computation(tokens, left) else { return false };
-    let is_day = expression.iter().any(|it| it.is(DAY_FUNCTIONS));
-    time.contains(['T', 'Z', '+', '-'])
-        || (time.len() < " 00:00:00".len() && !is_prefix_safe && !is_day)
+        _ => return None,
+    })
 }
 
 /// Returns the call or subquery at the end of `left`, or the one that an alias there names.
@@ -320,6 +370,9 @@ mod tests {
             "select sum(units * units), max(ms) - min(ms) from t where ms > 1700000000000",
             "select date(at) d from t group by d having d = '2030-01-31' or max(at) < '2030-01-31'",
             "select at from t where at > datetime('2030-01-31T08:00:00Z') and at < '2031-01-01'",
+            "select 1 from t where strftime('%Y', at) = '2030' and at <= date('2030-01-31')",
+            "select strftime('%s', at) - strftime('%s', 'now') > 60, count(*) in (1, 2) from t",
+            "select cast(strftime('%Y', at) as int) = 2030, date(at) = date('now') from t",
         ] {
             assert_eq!(first_words(sql), "", "{sql}");
         }
@@ -340,6 +393,13 @@ mod tests {
             ("select max(at) > '2030-01-31T08:00:00Z' from t", "are"),
             ("select max(at) <= '2030-01-31' from t", "are"),
             ("select max(at) m from t having m between '2030-01-01' and '2030-01-31'", "are"),
+            ("select min(at) <= date('2030-01-31') from t", "are"),
+            ("select date(at) >= '2030-01-31 00:00:00' from t", "are"),
+            ("select 1 from t where strftime('%Y', at) = 2030", "of"),
+            ("select strftime('%m', at) as m from t where m in (1, 2)", "of"),
+            ("select 1 from t having sum(price) > '40'", "of"),
+            ("select cast(count(at) as decimal(10, 2)) / count(*) from t", "as"),
+            ("select mod(price, 2) from t", "decimals"),
             ("select cast(at as date) from t", "to"),
             ("select max(at) - min(at) from t", "timestamps"),
             ("select 1 from t where price = units * 0.1", "decimals"),

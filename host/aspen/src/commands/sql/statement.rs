@@ -35,6 +35,15 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The result of `Statement::is_explain` for `EXPLAIN QUERY PLAN`.
 const QUERY_PLAN: i32 = 2;
 
+/// Words of PostgreSQL's dialect, and what replaces them.
+const EQUIVALENTS: [(&str, &str); 5] = [
+    ("extract date_part to_char", "strftime('%Y', at), which returns text"),
+    ("date_trunc", "date(at, 'start of month')"),
+    ("now interval", "datetime('now', '-1 day')"),
+    ("ilike", "LIKE"),
+    ("greatest least", "max(a, b) or min(a, b)"),
+];
+
 const CANCELED: &str = "the statement was canceled";
 
 /// Runs the statements of a script until one fails.
@@ -88,8 +97,11 @@ async fn find_relations(client: &Client, sql: &str, at: ReadAt) -> Result<Vec<Re
             Err(error) => Failure::from(error),
         };
         let Some(name) = failure.message.strip_prefix("no such table: ") else {
-            return Err(with_columns(failure, &relations));
+            return Err(with_remedy(failure, &relations, &tokens));
         };
+        if name.contains('.') {
+            return Err(Failure::usage(format!("{}; tables have no schema", failure.message)));
+        }
         let relation = find_relation(client, name, &tokens, at).await?;
         database.execute_batch(&format!("CREATE TABLE \"{name}\" ({})", relation.definitions()))?;
         relations.push(relation);
@@ -127,9 +139,14 @@ async fn find_relation(
     Ok(Relation::Table(table.into()))
 }
 
-/// Adds the known columns to the error for an unknown one.
-fn with_columns(mut failure: Failure, relations: &[Relation]) -> Failure {
+/// Adds the known columns to the error for an unknown one, and SQLite's syntax to other errors.
+fn with_remedy(mut failure: Failure, relations: &[Relation], tokens: &[Token<'_>]) -> Failure {
     if !failure.message.starts_with("no such column") {
+        let used = EQUIVALENTS.iter().filter(|(words, _)| tokens.iter().any(|it| it.is(words)));
+        let cast = tokens.contains(&Token::Symbol(":")).then_some("CAST(x AS integer)");
+        for equivalent in used.map(|it| it.1).chain(cast) {
+            failure.message += &format!("; SQLite has {equivalent}");
+        }
         return failure;
     }
     for relation in relations {

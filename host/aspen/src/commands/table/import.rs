@@ -26,9 +26,10 @@ use crate::print::{emit, print_json, progress_bar};
 const IMPORT_HELP: &str = "\
 Each JSON line is an object with the fields of one row. CSV may be written by PostgreSQL's COPY,
 sqlite3 or pandas. Its header row names the fields, in any case; an empty cell is null, and \"\" is
-an empty string. Omitted fields get their defaults, or keep their values in an existing row. A row
-whose $version differs from the table's is rejected. All valid rows are written. If any line is
-rejected, the exit code is 2.
+an empty string. The plain output of pg_dump is recognized by its first line. A row may omit the
+fields that are optional or have a default; in an existing row, they keep their values. A row whose
+$version differs from the table's is rejected. All valid rows are written. If any line is rejected,
+the exit code is 2.
 
 Examples:
   aspen table import booking bookings.csv --dry-run
@@ -41,7 +42,7 @@ Examples:
 pub struct Import {
     /// The name of the table.
     pub table: String,
-    /// A JSON lines file, or CSV if the name ends in .csv; `-` reads standard input.
+    /// JSON lines, a pg_dump file, or CSV if the name ends in .csv; `-` reads standard input.
     pub file: PathBuf,
     /// Read CSV regardless of the file's name.
     #[arg(long)]

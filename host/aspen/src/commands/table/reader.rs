@@ -30,8 +30,14 @@ const BOM: &str = "\u{feff}";
 /// The first bytes of the plain format of `pg_dump`.
 const DUMP_START: &[u8] = b"--\n-- PostgreSQL database dump";
 
+/// The first bytes of its custom format.
+const ARCHIVE_START: &[u8] = b"PGDMP";
+
+/// What other tools write for a null.
+const NULL_MARKERS: [&str; 6] = ["NA", "N/A", "NULL", "null", "None", "\\N"];
+
 /// The options that describe a CSV file.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct CsvOptions {
     /// The names of the columns, for a CSV file without a header row.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
@@ -48,9 +54,12 @@ pub struct CsvOptions {
     /// Import "" as null in a field; may be repeated.
     #[arg(long, value_name = "FIELD")]
     pub force_null: Vec<String>,
-    /// Read the text format of PostgreSQL's COPY, or this table's rows in a plain pg_dump file.
+    /// Read the text format of PostgreSQL's COPY.
     #[arg(long, conflicts_with_all = ["null", "delimiter"])]
     pub copy_text: bool,
+    /// The table to read from a pg_dump file [default: public.TABLE]
+    #[arg(long, value_name = "SCHEMA.NAME", conflicts_with_all = ["null", "delimiter"])]
+    pub from_table: Option<String>,
 }
 
 /// One row of the input.
@@ -134,8 +143,18 @@ impl CsvOptions {
         self.delimiter.is_some()
             || self.null.is_some()
             || self.copy_text
+            || self.from_table.is_some()
             || !self.force_null.is_empty()
             || !(self.columns.is_empty() && self.force_not_null.is_empty())
+    }
+
+    /// Returns true if the table `name` in a dump is the one to import into `table`.
+    fn selects(&self, name: &str, table: &str) -> bool {
+        let in_public = name.strip_prefix("public.");
+        match &self.from_table {
+            Some(wanted) => name == wanted || in_public == Some(wanted),
+            None => similar(in_public.into_iter(), table).is_some(),
+        }
     }
 
     fn null(&self) -> &str {
@@ -149,7 +168,7 @@ impl<R: BufRead> Reader<R> {
         input: R,
         table: Descriptor,
         mapping: Mapping,
-        csv: Option<CsvOptions>,
+        mut csv: Option<CsvOptions>,
     ) -> Result<Self, String> {
         let (lines, start, text, unquoted, cells) = Default::default();
         let records = Records { input, lines, start, text, unquoted, cells };
@@ -164,18 +183,26 @@ impl<R: BufRead> Reader<R> {
             has_assumed_version,
             has_skipped_index,
         };
+        let start = reader.records.input.fill_buf().map_err(|error| error.to_string())?;
+        let is_dump = start.starts_with(DUMP_START);
+        if start.starts_with(ARCHIVE_START) {
+            return Err("this is an archive of pg_dump; convert it with `pg_restore -f -`".into());
+        } else if is_dump {
+            csv.get_or_insert_default().copy_text = true;
+        } else if csv.as_ref().is_some_and(|it| it.from_table.is_some()) {
+            return Err("--from-table needs the plain output of pg_dump".into());
+        }
         if let Some(options) = csv {
             if options.null() == "\\N" && options.delimiter == Some(b'\t') {
                 return Err("tabs and \\N indicate backslash escapes; use --copy-text".into());
             }
             let mut names = options.columns.clone();
-            let start = reader.records.input.fill_buf().map_err(|error| error.to_string())?;
-            if options.copy_text && start.starts_with(DUMP_START) {
+            if is_dump {
                 let table = &reader.table.name;
                 let mut others = vec![];
-                let block = reader.records.find_block(table, &mut others)?.ok_or_else(|| {
-                    format!("the dump has no COPY for {table}; it has [{}]", others.join(", "))
-                })?;
+                let Some(block) = reader.records.find_block(&options, table, &mut others)? else {
+                    return Err(missing_block(&options, table, &others));
+                };
                 eprintln!("aspen: note: reading the rows of {}", block.name);
                 names = if names.is_empty() { block.columns.clone() } else { names };
                 reader.block = Some(block);
@@ -221,22 +248,21 @@ impl<R: BufRead> Reader<R> {
     fn start_row(&mut self) -> Result<bool, String> {
         let Self { records, table, csv, block, .. } = self;
         while records.start(csv.as_ref().is_some_and(|(_, columns)| columns.len() == 1))? {
-            if !(csv.as_ref().is_some_and(|it| it.0.copy_text) && records.is_end_of_block()) {
-                return Ok(true);
-            }
+            let ended = csv.as_ref().filter(|it| it.0.copy_text && records.is_end_of_block());
+            let Some((options, _)) = ended else { return Ok(true) };
             let Some(block) = block else {
                 return match records.start(false)? {
                     true => Err(format!("line {}: the input continues after \\.", records.start)),
                     false => Ok(false),
                 };
             };
-            let Some(next) = records.find_block(&table.name, &mut vec![])? else {
+            let Some(next) = records.find_block(options, &table.name, &mut vec![])? else {
                 return Ok(false);
             };
             if next != *block {
                 return Err(format!(
                     "line {}: the dump also has {} ({}), which differs from the {} that was read; \
-                     select one table with `pg_dump --table`, or with COPY",
+                     use --from-table, or export the rows with COPY",
                     records.start,
                     next.name,
                     next.columns.join(", "),
@@ -346,6 +372,7 @@ impl<R: BufRead> Records<R> {
     /// Skips to the next rows of a table in a dump. Adds the tables before them to `others`.
     fn find_block(
         &mut self,
+        options: &CsvOptions,
         table: &str,
         others: &mut Vec<String>,
     ) -> Result<Option<Block>, String> {
@@ -353,7 +380,7 @@ impl<R: BufRead> Records<R> {
             let line = String::from_utf8_lossy(self.text.trim_ascii_end()).replace('"', "");
             let copy = line.strip_prefix("COPY ").and_then(|it| it.strip_suffix(") FROM stdin;"));
             let Some((name, columns)) = copy.and_then(|it| it.split_once(" (")) else { continue };
-            if similar(name.rsplit('.').take(1), table).is_some() {
+            if options.selects(name, table) {
                 let columns = columns.split(", ").map(String::from).collect();
                 return Ok(Some(Block { name: name.into(), columns }));
             }
@@ -477,7 +504,10 @@ impl Column {
         self.has_had_null |= !is_quoted && text == null;
         self.has_had_empty |= !is_null && text.is_empty() && ty.required() != ty;
         if !is_null || self.is_never_null {
-            return Ok(self.parser.parse(ty, text).map_err(|error| error.within(name))?);
+            return self.parser.parse(ty, text).map_err(|error| match error.within(name) {
+                error if NULL_MARKERS.contains(&text) => format!("{error}; see --null"),
+                error => error.into(),
+            });
         }
         if ty.required() != ty {
             return Ok(Value::Null);
@@ -489,6 +519,14 @@ impl Column {
             format!("{name}: expected {ty}, found null{}", if is_text { &remedy } else { "" })
         })
     }
+}
+
+fn missing_block(options: &CsvOptions, table: &str, others: &[String]) -> String {
+    if others.is_empty() {
+        return "the dump has no COPY data; run pg_dump without --inserts or --schema-only".into();
+    }
+    let wanted = options.from_table.clone().unwrap_or_else(|| format!("public.{table}"));
+    format!("the dump has no table {wanted}; pass one of [{}] to --from-table", others.join(", "))
 }
 
 fn parse_cells<'a, 't>(
