@@ -190,19 +190,20 @@ impl Functions<'_> {
     ) -> Result<(), Error> {
         let alias = deployment.alias;
         let Some(tables) = self.tables else { return store(alias.clone()).await };
-        let last_job = tables.last_job().boxed().await?;
-        let has_job = match tables.prepare(deployment, component, uploaded).boxed().await? {
-            Prepared::Running(job) => tables.wait(job).boxed().await.map(|()| true)?,
-            Prepared::Direct => store(alias.clone()).await.map(|()| false)?,
+        let mut prepared = tables.prepare(deployment, component, uploaded).boxed().await?;
+        match prepared {
+            Prepared::Running(_) => {}
+            Prepared::Direct { .. } => store(alias.clone()).await?,
             Prepared::Staged => {
                 store(alias.staging(component.as_bytes())).await?;
-                tables.deploy_staged(deployment, component, source).boxed().await?
+                prepared = tables.deploy_staged(deployment, component, source).boxed().await?;
             }
-        };
-        self.client.routes().evict(alias.as_str());
-        if has_job {
-            return Ok(());
         }
+        if let Prepared::Running(job) = prepared {
+            tables.wait(job).boxed().await?;
+        }
+        self.client.routes().evict(alias.as_str());
+        let Prepared::Direct { last_job } = prepared else { return Ok(()) };
         let checked = tables.check_no_overlap(deployment, component, last_job).boxed().await;
         checked.map_err(|error| error.partial_if(true))?;
         let is_deployed = |alias: Alias| match (deployment.canary, &alias.canary) {

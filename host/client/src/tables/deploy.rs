@@ -24,10 +24,11 @@ use crate::handles::{Functions, SchemaEvent, Tables};
 
 /// The next step of a deployment.
 pub(crate) enum Prepared {
-    /// An earlier attempt has started this job.
+    /// This job makes the deployment.
     Running(u64),
-    /// Nothing depends on the change, so the alias can be updated.
-    Direct,
+    /// Nothing depends on the change, so the alias can be updated. That was checked after the job
+    /// with this id, or 0 if there is none.
+    Direct { last_job: u64 },
     /// The component must be staged, and then passed to [`Tables::deploy_staged`].
     Staged,
 }
@@ -62,10 +63,11 @@ impl Tables<'_> {
             (Some(bytes), _) => aspen_tables::component::schemas(bytes)?,
             (None, Some(manifest)) => schemas(manifest)?,
             // Updating the alias fails with a more precise error.
-            (None, None) => return Ok(Prepared::Direct),
+            (None, None) => return Ok(Prepared::Direct { last_job: u64::MAX }),
         };
-        if let Some(job) = self.wait_for_jobs(deployment, hash, &schemas).await? {
-            return Ok(Prepared::Running(job));
+        let direct = self.wait_for_jobs(deployment, hash, &schemas).await?;
+        if matches!(direct, Prepared::Running(_)) {
+            return Ok(direct);
         }
         let plans = self.announce(&schemas).await?;
         self.check_dependents(deployment, manifest.as_ref(), &plans).await?;
@@ -78,17 +80,20 @@ impl Tables<'_> {
             // Only a node can read the component's functions.
             None => !deployment.allow.failing_timers && self.has_timers(deployment.alias).await?,
         };
-        Ok(if needs_staging { Prepared::Staged } else { Prepared::Direct })
+        Ok(if needs_staging { Prepared::Staged } else { direct })
     }
 
-    /// Waits for the jobs that affect a deployment. Returns the one that is making it, if any.
+    /// Waits for the jobs that affect a deployment. Returns the one that is making it, if any,
+    /// and otherwise [`Prepared::Direct`].
     async fn wait_for_jobs(
         self,
         deployment: Deployment<'_>,
         hash: ComponentHash,
         schemas: &[Schema],
-    ) -> Result<Option<u64>, Error> {
-        for job in self.jobs().await?.into_iter().filter(Job::is_running) {
+    ) -> Result<Prepared, Error> {
+        let jobs = self.jobs().await?;
+        let last_job = jobs.iter().map(|job| job.id).max().unwrap_or(0);
+        for job in jobs.into_iter().filter(Job::is_running) {
             let is_own = job.spec.alias() == Some(deployment.alias);
             if let JobTask::Deploy { component, canary, .. } = job.spec.task
                 && (component, canary) == (hash, deployment.canary)
@@ -96,7 +101,7 @@ impl Tables<'_> {
                 && job.phase < JobPhase::Cleaning
                 && job.failure.is_none()
             {
-                return Ok(Some(job.id));
+                return Ok(Prepared::Running(job.id));
             }
             if job.spec.staging() == Some(deployment.alias.staging(hash.as_bytes())) {
                 self.give_way(job.id, JobPhase::Finished).await?;
@@ -106,20 +111,16 @@ impl Tables<'_> {
                 self.give_way(job.id, JobPhase::Cleaning).await?;
             }
         }
-        Ok(None)
+        Ok(Prepared::Direct { last_job })
     }
 
     /// Waits until a job has updated its alias, and keeps it from doing so again. A former leader
     /// may still repeat the update, which fails once the staging alias is gone.
     async fn take_over_alias(self, job: &Job) -> Result<(), Error> {
-        self.give_way(job.id, JobPhase::Cleaning).await?;
-        let Some(staging) = job.spec.staging() else { return Ok(()) };
+        let job = self.give_way(job.id, JobPhase::Cleaning).await?;
+        // A job that has ended has removed it, and a later one may use the same name.
+        let Some(staging) = job.spec.staging().filter(|_| job.is_running()) else { return Ok(()) };
         self.client.functions().remove_from_shards(staging).boxed().await.map(drop)
-    }
-
-    /// Returns the id of the latest job that the client may see, or 0.
-    pub(crate) async fn last_job(self) -> Result<u64, Error> {
-        Ok(self.jobs().await?.iter().map(|job| job.id).max().unwrap_or(0))
     }
 
     /// Fails if a job after `last_job` may have missed a deployment that has just been made.
@@ -145,21 +146,23 @@ impl Tables<'_> {
         Ok(())
     }
 
-    /// Checks a staged component, and activates it. Returns true if that took a job.
+    /// Checks a staged component, and either starts its job or, for [`Prepared::Direct`], updates
+    /// the alias.
     pub(crate) async fn deploy_staged(
         self,
         deployment: Deployment<'_>,
         component: ComponentHash,
         source: Option<Name>,
-    ) -> Result<bool, Error> {
+    ) -> Result<Prepared, Error> {
         let Deployment { alias, canary, allow } = deployment;
         let functions = self.client.functions().unchecked();
         let staging = alias.staging(component.as_bytes());
         let started = async {
             let manifest = self.manifest(component).await?.ok_or(Refusal::ComponentUnknown)?;
             let schemas = schemas(&manifest)?;
-            if let Some(job) = self.wait_for_jobs(deployment, component, &schemas).await? {
-                return Ok(Some(job));
+            let direct = self.wait_for_jobs(deployment, component, &schemas).await?;
+            if matches!(direct, Prepared::Running(_)) {
+                return Ok(direct);
             }
             let plans = self.plan(&schemas).await?;
             self.check_dependents(deployment, Some(&manifest), &plans).await?;
@@ -168,12 +171,12 @@ impl Tables<'_> {
                 tables: plans.into_iter().filter_map(|plan| Some(plan.target?.name)).collect(),
             };
             if !spec.tables.is_empty() {
-                return self.start(&spec).await.map(Some);
+                return self.start(&spec).await.map(Prepared::Running);
             }
-            functions.update_alias(&assign(alias, component, canary, source)).await.map(|()| None)
+            functions.update_alias(&assign(alias, component, canary, source)).await.map(|()| direct)
         };
         match started.await {
-            Ok(Some(id)) => self.wait(id).await.map(|()| true),
+            Ok(job @ Prepared::Running(_)) => Ok(job),
             Err(error) if error.kind() == ErrorKind::OutcomeUnknown => Err(error),
             result => {
                 let is_needed =
@@ -182,7 +185,7 @@ impl Tables<'_> {
                     // If this fails, the cluster removes the alias later.
                     let _ = functions.remove_alias(staging.as_str()).await;
                 }
-                result.map(|_| false)
+                result
             }
         }
     }

@@ -104,10 +104,10 @@ impl Tables<'_> {
 
     /// Waits until another job has reached a phase. Fails if that job is copying rows, because the
     /// user may prefer to cancel it.
-    pub(super) async fn give_way(self, id: u64, phase: JobPhase) -> Result<(), Error> {
+    pub(super) async fn give_way(self, id: u64, phase: JobPhase) -> Result<Job, Error> {
         let copies = |job: &Job| job.phase == JobPhase::Copying && job.failure.is_none();
         match self.follow_job(id, |job| copies(job) || job.phase >= phase).await {
-            Ok(job) if !copies(&job) => Ok(()),
+            Ok(job) if !copies(&job) => Ok(job),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Err(Refusal::JobRunning { id }.into()),
         }

@@ -59,7 +59,7 @@ fn process_import_reads_one_table_of_a_dump() {
     let node = Node::start(1);
     create(&node, "staff", "id u32", &["id"], json!([]));
     let import = |names: &[&str]| {
-        let block = |(id, name)| format!("COPY {name} (id) FROM stdin;\n{id}\n\\.\n");
+        let block = |(id, name)| format!("COPY {name} (id) FROM stdin;\n{id:06}\n\\.\n");
         let blocks: String = names.iter().enumerate().map(block).collect();
         let dump = format!("--\n-- PostgreSQL database dump\n{blocks}");
         format!("table import staff {}", write(&node, "dump", dump))
@@ -69,6 +69,7 @@ fn process_import_reads_one_table_of_a_dump() {
     let similar = import(&["public.Staff", "public.staff"]) + " --dry-run";
     node.fails(&similar, 2, "line 6: the dump also has public.staff (id)");
     let line = import(&["old.staff", "public.staff", "public.people"]);
+    node.fails(&format!("{line} --null NA"), 2, "omit --null");
     node.warns(&line, "reading the rows of public.staff");
     node.warns(&format!("{line} --from-table people"), "reading the rows of public.people");
     assert_eq!(node.does("table export staff --csv"), "id,$version\n1,1\n2,1");

@@ -85,7 +85,7 @@ fn process_refusal_names_the_option_of_each_language() {
 upload, code = aspen.connect(sys.argv[1]).functions.upload, pathlib.Path(sys.argv[2])
 try:
     upload('item', code)
-except aspen.FailedPrecondition as error:
+except aspen.errors.FailedPrecondition as error:
     print(error)
 upload('item', code, allow_data_loss=True)";
     let javascript = "import { connect } from 'aspen';

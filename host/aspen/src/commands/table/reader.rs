@@ -33,6 +33,9 @@ const DUMP_START: &[u8] = b"--\n-- PostgreSQL database dump";
 /// The first bytes of its custom format.
 const ARCHIVE_START: &[u8] = b"PGDMP";
 
+/// Maximum length of the line that ends a table's rows in a dump: `\.` and CRLF.
+const END_BYTES_MAX: u64 = 4;
+
 /// What other tools write for a null.
 const NULL_MARKERS: [&str; 6] = ["NA", "N/A", "NULL", "null", "None", "\\N"];
 
@@ -188,7 +191,11 @@ impl<R: BufRead> Reader<R> {
         if start.starts_with(ARCHIVE_START) {
             return Err("this is an archive of pg_dump; convert it with `pg_restore -f -`".into());
         } else if is_dump {
-            csv.get_or_insert_default().copy_text = true;
+            let options = csv.get_or_insert_default();
+            if options.null.is_some() || options.delimiter.is_some() {
+                return Err("a dump has a fixed format; omit --null and --delimiter".into());
+            }
+            options.copy_text = true;
         } else if csv.as_ref().is_some_and(|it| it.from_table.is_some()) {
             return Err("--from-table needs the plain output of pg_dump".into());
         }
@@ -385,9 +392,23 @@ impl<R: BufRead> Records<R> {
                 return Ok(Some(Block { name: name.into(), columns }));
             }
             others.push(name.to_string());
-            while self.start(true)? && !self.is_end_of_block() {}
+            self.skip_block().map_err(|error| error.to_string())?;
         }
         Ok(None)
+    }
+
+    /// Skips the rows of another table, which may be of any length.
+    fn skip_block(&mut self) -> std::io::Result<()> {
+        loop {
+            self.text.clear();
+            self.lines += 1;
+            let bytes = (&mut self.input).take(END_BYTES_MAX).read_until(b'\n', &mut self.text)?;
+            if bytes == 0 || self.is_end_of_block() {
+                return Ok(());
+            } else if !self.text.ends_with(b"\n") {
+                self.input.skip_until(b'\n')?;
+            }
+        }
     }
 
     fn is_end_of_block(&self) -> bool {
