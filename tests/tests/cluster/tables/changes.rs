@@ -278,3 +278,26 @@ async fn upload_after_a_rollback_during_its_own_cleanup_takes_effect() {
     assert_eq!([first.unwrap(), second], [active(&client).await; 2]);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn job_during_an_upload_fails_it_only_if_the_upload_has_missed_the_job() {
+    let (cluster, client) = start(&[], 8).await;
+    let client = &client;
+    // Runs a whole job once the first shard has the component.
+    let interrupted = async |alias, bytes, next: Schema| {
+        let next = Cell::new(Some(next));
+        let deploy = |_| {
+            let Some(next) = next.take() else { return };
+            let runtime = tokio::runtime::Handle::current();
+            tokio::task::block_in_place(|| runtime.block_on(upload(client, &next))).unwrap();
+        };
+        client.functions().upload_with(alias, bytes, deploy).await
+    };
+    let next = schema(1, &["by_color"]);
+    interrupted("other", component(&next), next).await.unwrap();
+
+    let without_tables = aspen_tests::guests::component("bank").into();
+    let missed = interrupted(ITEM, without_tables, schema(1, &["by_color", "by_price"])).await;
+    assert_fails(missed, ErrorKind::OutcomeUnknown, "started at the same time");
+    cluster.stop().await;
+}
