@@ -363,8 +363,7 @@ pub const RECONCILE_IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After a full reconciliation pass finds no work, this many passes check only the system group. If
 /// the node becomes leader of a shard with an unfinished placement change, it notices within this
-/// many
-/// [`RECONCILE_IDLE_INTERVAL`] intervals.
+/// many [`RECONCILE_IDLE_INTERVAL`] intervals.
 pub const RECONCILE_IDLE_PASSES: u32 = 10;
 
 /// Maximum number of shards that a leader copies concurrently. Each copy reads the shard's entire

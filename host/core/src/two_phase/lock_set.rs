@@ -39,7 +39,7 @@ impl LockSet {
     /// True if these locks block a write to `key`.
     pub fn blocks_write(&self, key: &Key) -> bool {
         // Every call on a table reads its descriptor, so overlapping read locks would block schema
-        // changes indefinitely. Those wait for the locks on rows instead (docs/design/tables.md).
+        // changes indefinitely. Those wait for the locks on rows instead.
         self.writes.contains(key)
             || (self.reads.contains(key) && !is_descriptor_key(key.as_bytes()))
             || self.ranges.contains(key.as_bytes())
