@@ -215,10 +215,16 @@ impl Meter {
         usage.bucket.iter_mut().for_each(|(left, _)| *left = left.min(-debt));
     }
 
-    /// Refunds the units charged for a request that another budget rejected.
+    /// Undoes the admission of a request that did not run.
     pub fn refund(&self, units: u64) {
+        self.usage().requests -= 1;
+        self.credit(units);
+    }
+
+    /// Undoes a [`Self::charge`], which has not counted a request.
+    pub fn credit(&self, units: u64) {
         let mut usage = self.usage();
-        (usage.requests, usage.units) = (usage.requests - 1, usage.units - units);
+        usage.units -= units;
         usage.bucket.iter_mut().for_each(|(left, _)| *left += units as f64);
     }
 
@@ -336,6 +342,15 @@ mod tests {
         let responses = join_all((0..1_000).map(expensive)).await;
         assert!(responses.iter().flatten().count() <= 12);
         assert!(matches!(responses[999], Err(ErrorReply::OverBudget { wait_ms: 20_000.. })));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn credit_undoes_a_charge_without_a_request() {
+        let meter = meter(1);
+        meter.charge(5);
+        meter.credit(5);
+        let BudgetUsage { requests, units, .. } = meter.counts(Pattern::all());
+        assert!((requests, units) == (0, 0) && meter.has_units());
     }
 
     #[tokio::test(start_paused = true)]

@@ -312,7 +312,7 @@ async fn fire(
     'runs: for (mut run, mut outcome) in runs.into_iter().zip(outcomes) {
         if is_stopped {
             if is_preempted(&outcome) {
-                run.payers.meters().for_each(|meter| meter.refund(1));
+                run.payers.meters().for_each(|meter| meter.credit(1));
             }
             run.payers.charge(units(&outcome));
             continue;
