@@ -42,6 +42,7 @@ mod operator;
 mod quorum_loss;
 mod invariants;
 mod join;
+mod learner;
 mod links;
 mod network;
 mod overlap;

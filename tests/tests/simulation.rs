@@ -406,6 +406,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::IgnoreRollback => "--scenario rollback",
         Bug::IgnorePeerSpace => "--scenario space",
         Bug::UnboundedApplyLag | Bug::TransferBeforeApply => "--scenario lag",
+        Bug::OutrunLearner => "--scenario learner",
         _ => network_conditions(bug),
     }
 }
@@ -539,6 +540,11 @@ fn simulation_corrupt_replica_repairs_itself_without_a_restart() {
 #[test]
 fn simulation_follower_applies_its_log_before_it_takes_more_or_leads() {
     Simulator::build().must_pass(&["--scenario lag"], SCENARIO_SEEDS);
+}
+
+#[test]
+fn simulation_learner_catches_up_with_a_saturated_shard() {
+    Simulator::build().must_pass(&["--scenario learner"], 1..5);
 }
 
 #[test]

@@ -290,10 +290,12 @@ pub enum Bug {
     HoldExtendsLog,
     /// Apply takes the key that ends an empty range of the state file to be absent too.
     WideGap,
+    /// A leader does not slow the clients that outpace a learner.
+    OutrunLearner,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 134] = [
+    pub const ALL: [Bug; 135] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -428,6 +430,7 @@ impl Bug {
         Bug::UnthrottledWriters,
         Bug::HoldExtendsLog,
         Bug::WideGap,
+        Bug::OutrunLearner,
     ];
 
     /// Returns the name that the simulation's options use.

@@ -374,6 +374,19 @@ pub const CONCURRENT_MOVES_MAX: usize = 4;
 /// snapshot that lags by more is replaced before a member is added.
 pub const CAUGHT_UP_LAG_MAX: u64 = 1000;
 
+/// While a learner catches up, clients are slowed to this fraction of the entries that it receives.
+pub const CATCH_UP_WRITE_RATIO: f64 = 2.0 / 3.0;
+
+/// The period over which a leader limits the writes while a learner catches up.
+pub const CATCH_UP_PERIOD: Duration = Duration::from_millis(200);
+
+/// The share of their former rate that clients keep, however slow a learner is.
+pub const CATCH_UP_SHARE_MIN: f64 = 1.0 / 3.0;
+
+/// A learner that receives no entries for this long stops slowing the clients. Applying one message
+/// of [`APPEND_ENTRIES_MAX`] calls can take a minute.
+pub const CATCH_UP_STALL_MAX: Duration = Duration::from_secs(120);
+
 /// How long a leader waits for a new snapshot before it adds a member anyway, in addition to the
 /// time that [`FRESH_SNAPSHOT_BYTES_PER_SECOND`] allows.
 pub const FRESH_SNAPSHOT_WAIT: Duration = Duration::from_secs(10);

@@ -5,10 +5,11 @@
 //! replica (`host.rs`), or changing membership (`reconfigure.rs`) toward its target (`target.rs`).
 //! `address.rs` handles address changes, `recover.rs` refetches lost state, and
 //! `leader_balancing.rs` spreads leadership across nodes. `zones.rs` spreads replicas across zones.
-//! `repair.rs` scrubs replicas and reopens corrupt ones.
+//! `repair.rs` scrubs replicas and reopens corrupt ones. `catch_up.rs` slows clients for a learner.
 
 mod address;
 mod bootstrap;
+mod catch_up;
 mod change;
 mod host;
 mod leader_balancing;

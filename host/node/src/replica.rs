@@ -34,6 +34,7 @@ pub use digest_check::DigestCheck;
 pub use error::{ReplicaError, failed};
 pub use lock_waiters::WaiterId;
 pub use log_bytes::LogBytes;
+pub use members::Progress;
 pub use parts::Replica;
 pub use status::HeldResources;
 pub use watchers::WaitEnd;

@@ -233,6 +233,12 @@ impl Plan {
                 (self.nodes, self.shards, self.timing) = (3, 3, Timing::default());
                 self.loss = 0.0;
             }
+            Scenario::Learner => {
+                self.workloads.clear();
+                (self.nodes, self.shards, self.timing) = (4, 1, Timing::default());
+                self.loss = 0.0;
+                self.latency = (Duration::from_micros(1_500), Duration::from_millis(2));
+            }
             Scenario::Reroute => {
                 (self.shards, self.pause) = (self.shards.min(2), Duration::from_millis(500));
                 self.set_wide_area();

@@ -20,6 +20,7 @@ use super::faults::Attack;
 use super::flood::outpace_the_copy;
 use super::hostile::attack_tenants;
 use super::invariants::{leaks, liveness, replicas};
+use super::learner::outpace_the_learner;
 use super::operator::{lose_the_replacement, roll_back};
 use super::overlap::overlap_in_a_group;
 use super::plan::Plan;
@@ -96,6 +97,7 @@ pub async fn run(
         Some(Scenario::Switch) => hold_each_step(&site, &client).await,
         Some(Scenario::Overlap) => overlap_in_a_group(&site, &client).await,
         Some(Scenario::Flood) => outpace_the_copy(&site, &client).await,
+        Some(Scenario::Learner) => outpace_the_learner(&site, &client).await,
         None if plan.reshards => {
             let attack = Attack::new(&cluster, &plan, &trace).run(&client);
             futures::join!(attack, reshard_repeatedly(&site, &client));

@@ -51,11 +51,13 @@ pub enum Scenario {
     Overlap,
     /// A client writes faster than a reshard copies.
     Flood,
+    /// A replica moves while its shard is at the maximum throughput.
+    Learner,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 24] = [
+    pub const ALL: [Scenario; 25] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -80,5 +82,6 @@ impl Scenario {
         Scenario::Switch,
         Scenario::Overlap,
         Scenario::Flood,
+        Scenario::Learner,
     ];
 }

@@ -26,9 +26,9 @@ pub async fn propose(
     layout: LayoutId,
     command: Command,
 ) -> Result<Bytes, ReplicaError> {
-    if matches!(command, Command::Prepare(_)) && replica.write_throttle.is_on() {
+    if matches!(command, Command::Prepare(_)) && replica.is_throttled() {
         // The wait is bounded, because the transaction may hold locks on other shards.
-        let _ = Box::pin(timeout(PREPARE_WAIT / 3, replica.write_throttle.admit(1))).await;
+        let _ = Box::pin(timeout(PREPARE_WAIT / 3, replica.admit(1))).await;
     }
     if let Command::Prepare(Prepare { txn, owner, priority: None, .. }) = &command {
         yield_to_waiters(node, replica, txn.started, *owner).await;

@@ -214,14 +214,14 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Delays writes while a reshard cannot keep up with them. Lease renewals never wait.
+    /// Delays writes while a reshard or a learner cannot keep up. Lease renewals never wait.
     async fn await_copy(&self, requests: &[Request]) {
         let shard = self.routed_shard().filter(|_| self.has_session);
         let replica = shard.and_then(|shard| self.features.node.replica(shard));
-        if let Some(replica) = replica.filter(|it| it.write_throttle.is_on())
+        if let Some(replica) = replica.filter(|it| it.is_throttled())
             && !requests.iter().all(cost::is_upkeep)
         {
-            Box::pin(replica.write_throttle.admit(requests.len() as u64)).await;
+            Box::pin(replica.admit(requests.len() as u64)).await;
         }
     }
 

@@ -14,6 +14,7 @@ use openraft::ChangeMembers;
 
 use crate::limits::HANDOVER_WAIT;
 use crate::peer::PlacementMap;
+use crate::placement::catch_up::await_learner;
 use crate::placement::map::{reload_map, update};
 use crate::placement::target::{TargetMembers, has_unresponsive_voter};
 use crate::replica::Replica;
@@ -41,6 +42,9 @@ pub async fn reconfigure(
     let is_near = |id: &NodeId| *id == me || replica.is_caught_up(*id);
     let new: BTreeSet<NodeId> = wanted.voters.iter().copied().filter(|id| !votes(id)).collect();
     if let Some(id) = new.iter().find(|id| !is_near(id)) {
+        if replica.id != ShardId::SYSTEM {
+            await_learner(replica, *id, || TargetMembers::of(&node.map(), replica) == wanted).await;
+        }
         return Err(format!("{id} is catching up"));
     }
     let near = wanted.voters.iter().filter(|id| is_near(id)).count();

@@ -19,6 +19,22 @@ use crate::limits::{CAUGHT_UP_LAG_MAX, LEADER_SILENCE_MAX};
 use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
 
+/// How much of the leader's log a member has.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    /// The index of the leader's last entry.
+    pub last: u64,
+    /// The index of the last entry that the member has acknowledged.
+    pub matched: u64,
+}
+
+impl Progress {
+    /// Returns the number of entries that the member lacks.
+    pub fn lag(self) -> u64 {
+        self.last.saturating_sub(self.matched)
+    }
+}
+
 impl Replica {
     /// Returns the heartbeat timeout, which is also the longest interval between heartbeats.
     pub fn heartbeat(&self) -> Duration {
@@ -135,11 +151,15 @@ impl Replica {
 
     /// Returns true if a member is nearly caught up. Call only on the leader.
     pub fn is_caught_up(&self, id: NodeId) -> bool {
+        self.progress(id).is_some_and(|it| it.lag() <= CAUGHT_UP_LAG_MAX)
+    }
+
+    /// Returns a member's progress, once it has acknowledged an entry. Call only on the leader.
+    pub fn progress(&self, id: NodeId) -> Option<Progress> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let last = metrics.last_log_index.unwrap_or(0);
-        let matched = metrics.replication.as_ref().and_then(|all| *all.get(&id.get())?);
-        matched.is_some_and(|log_id| log_id.index + CAUGHT_UP_LAG_MAX >= last)
+        let matched = (*metrics.replication.as_ref()?.get(&id.get())?)?;
+        Some(Progress { last: metrics.last_log_index.unwrap_or(0), matched: matched.index })
     }
 
     /// Returns the committed members, including any being removed, after confirming leadership with

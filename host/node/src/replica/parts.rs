@@ -58,10 +58,22 @@ pub struct Replica {
     /// The clients waiting for changes.
     pub watchers: Watchers,
     pub lock_waiters: LockWaiters,
-    pub write_throttle: WriteThrottle,
+    pub reshard_throttle: WriteThrottle,
+    pub learner_throttle: WriteThrottle,
 }
 
 impl Replica {
+    /// True while a reshard or a learner limits the writes.
+    pub fn is_throttled(&self) -> bool {
+        self.reshard_throttle.is_on() || self.learner_throttle.is_on()
+    }
+
+    /// Waits until both limits admit a batch of writes.
+    pub async fn admit(&self, writes: u64) {
+        self.learner_throttle.admit(writes).await;
+        self.reshard_throttle.admit(writes).await;
+    }
+
     /// Creates the replica for a newly opened shard `id`.
     pub fn new(
         id: ShardId,
@@ -96,7 +108,8 @@ impl Replica {
             views,
             watchers,
             lock_waiters: LockWaiters::default(),
-            write_throttle: WriteThrottle::default(),
+            reshard_throttle: WriteThrottle::default(),
+            learner_throttle: WriteThrottle::default(),
         }
     }
 

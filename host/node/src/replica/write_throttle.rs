@@ -1,8 +1,9 @@
-//! [`WriteThrottle`]: backpressure on a shard's clients while a reshard's copy is behind them.
+//! [`WriteThrottle`]: backpressure on a shard's clients while a reshard or a learner is behind.
 //!
 //! Guarantees that writes are admitted in their order of arrival, and that a limit ends by itself,
 //! so a job that is stuck does not stop the shard. It affects no outcome.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use aspen_core::sync::Mutex;
@@ -10,18 +11,31 @@ use tokio::time::{Instant, sleep};
 
 use crate::limits::POLL_INTERVAL;
 
-/// The throttle of one replica.
+/// A limit on one replica's writes.
 #[derive(Default)]
 pub struct WriteThrottle {
-    /// The number of further writes to admit, and when that limit ends.
-    limit: Mutex<Option<(u64, Instant)>>,
+    /// The number of further writes to admit, and when that limit ends. A batch may overdraw it.
+    limit: Mutex<Option<(i64, Instant)>>,
+    admitted: AtomicU64,
     queue: tokio::sync::Mutex<()>,
 }
 
 impl WriteThrottle {
     /// Admits only `writes` more writes during the next `time`.
     pub fn limit(&self, writes: u64, time: Duration) {
-        *self.limit.lock() = Some((writes, Instant::now() + time));
+        *self.limit.lock() = Some((0i64.saturating_add_unsigned(writes), Instant::now() + time));
+    }
+
+    /// Like [`Self::limit`], but deducts the writes by which the current limit was exceeded.
+    pub fn renew(&self, writes: u64, time: Duration) {
+        let mut limit = self.limit.lock();
+        let overdrawn = limit.map_or(0, |(left, _)| left.min(0));
+        *limit = Some((overdrawn.saturating_add_unsigned(writes), Instant::now() + time));
+    }
+
+    /// Returns the number of writes that all limits so far have admitted.
+    pub fn admitted(&self) -> u64 {
+        self.admitted.load(Ordering::Relaxed)
     }
 
     /// Ends the limit.
@@ -31,7 +45,7 @@ impl WriteThrottle {
 
     /// True if the clients have used up the limit.
     pub fn is_reached(&self) -> bool {
-        self.limit.lock().is_some_and(|(left, _)| left == 0)
+        self.limit.lock().is_some_and(|(left, _)| left <= 0)
     }
 
     /// True while there is a limit.
@@ -46,7 +60,8 @@ impl WriteThrottle {
         let _turn = self.queue.lock().await;
         while self.is_on() {
             if let Some((left @ 1.., _)) = &mut *self.limit.lock() {
-                *left = left.saturating_sub(writes);
+                *left = left.saturating_sub_unsigned(writes);
+                self.admitted.fetch_add(writes, Ordering::Relaxed);
                 return;
             }
             sleep(POLL_INTERVAL).await;
@@ -68,6 +83,8 @@ mod tests {
         assert!(is_admitted(1_000));
         throttle.limit(3, hour);
         assert_eq!([2, 5, 1].map(is_admitted), [true, true, false]);
+        throttle.renew(4, hour);
+        assert_eq!((is_admitted(1), throttle.admitted()), (false, 7));
         throttle.limit(1, hour);
         assert_eq!([1, 1].map(is_admitted), [true, false]);
         assert!(throttle.is_reached());

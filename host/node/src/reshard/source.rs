@@ -54,7 +54,7 @@ pub async fn serve(
         ReshardRequest::Vote { attempt } => source.vote(attempt).await,
     };
     // Slowing the clients does not help a job that is blocked.
-    reply.inspect_err(|_| replica.write_throttle.lift())
+    reply.inspect_err(|_| replica.reshard_throttle.lift())
 }
 
 /// Reports a shard's size and its progress.
@@ -111,7 +111,7 @@ impl Source<'_> {
             propose(self.node, self.change, self.replica.id, sent).await?;
         }
         // Clients that wait for the copy gain nothing if it pauses.
-        let is_busy = is_busy && !self.replica.write_throttle.is_on();
+        let is_busy = is_busy && !self.replica.reshard_throttle.is_on();
         Ok(ReshardReply::Copied { is_scanned, is_behind, is_busy })
     }
 
@@ -166,7 +166,7 @@ impl Source<'_> {
     /// Slows the clients until the next step if their last `writes` were too much for one step, or
     /// would have been. The next writes are assumed to be as large.
     fn throttle(&self, writes: u64, bytes: usize) {
-        let throttle = &self.replica.write_throttle;
+        let throttle = &self.replica.reshard_throttle;
         let allowed = (writes * RESHARD_BACKLOG_BYTES as u64).checked_div(bytes as u64);
         let is_needed = throttle.is_reached() || bytes > RESHARD_BACKLOG_BYTES;
         match allowed.filter(|_| is_needed && !is_injected(Bug::UnthrottledWriters)) {
@@ -279,7 +279,7 @@ impl Source<'_> {
             Ok(())
         };
         let ((), is_counted) = futures::try_join!(changes, self.send_settings(Some(attempt)))?;
-        self.replica.write_throttle.lift();
+        self.replica.reshard_throttle.lift();
         if !is_counted || !reshard.is_scanned {
             return Err(ReshardError::Outdated);
         }
