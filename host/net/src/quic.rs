@@ -109,9 +109,10 @@ impl IrohTransport {
         congestion: CongestionControl,
     ) -> BoxFuture<Result<Arc<Self>, NetError>> {
         let dial_config = endpoint::node_dial_config(congestion);
+        let families = Families::of_node(config.bind.ip(), relay.is_some());
         let traversal = Traversal { relay, ..Traversal::default() };
         // Box the future so that it is compiled once in this crate, not in every binary.
-        Box::pin(Self::bind_endpoint(config, traversal, congestion, Families::Both, dial_config))
+        Box::pin(Self::bind_endpoint(config, traversal, congestion, families, dial_config))
     }
 
     /// Like [`bind`](Self::bind), but idle connections send fewer keep-alive packets, so that a
@@ -130,7 +131,7 @@ impl IrohTransport {
         let congestion = CongestionControl::default();
         let dial_config = endpoint::client_dial_config(congestion);
         // Hole punching may succeed in only one of the families.
-        let families = if traversal.relay.is_some() { Families::Both } else { Families::Single };
+        let families = if traversal.relay.is_some() { Families::Both } else { Families::OnDemand };
         Box::pin(Self::bind_endpoint(config, traversal, congestion, families, dial_config))
     }
 

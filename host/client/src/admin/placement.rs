@@ -53,6 +53,10 @@ impl Admin<'_> {
             let member = member.address.parse().ok().filter(|it: &PeerAddr| it.id != own.id)?;
             // Unlike this client's socket, a loopback socket cannot send to other machines.
             let is_routable = is_loopback(&member) || !is_loopback(own);
+            // Whether nodes in two address families connect depends on their own sockets.
+            let is_ipv4 = |it: &PeerAddr| it.addr.socket().map(|it| it.is_ipv4());
+            let is_mixed = is_ipv4(&member).zip(is_ipv4(own)).is_some_and(|(a, b)| a != b);
+            let is_routable = is_routable && !is_mixed;
             (!(is_routable && self.client.can_dial(member).await)).then_some(id)
         });
         Ok(join_all(dials).await.into_iter().flatten().collect())

@@ -38,14 +38,14 @@ pub(super) async fn open(
 ) -> Result<(Connection, SendStream, FrameReader), NetError> {
     let id = EndpointId::from_bytes(to.id.as_bytes());
     let id = id.map_err(|error| unreachable(to, Arc::new(error)))?;
-    let sockets = match resolve(to.addr).await {
+    let mut sockets = match resolve(to.addr).await {
         Ok(sockets) => sockets,
         // The name may be known only inside the peer's own network.
         Err(_) if traversal.relay.is_some() => vec![],
         Err(error) => return Err(unreachable(to, Arc::new(error))),
     };
-    let endpoint = endpoints.for_peer(&sockets).await;
-    let endpoint = endpoint.map_err(|error| unreachable(to, Arc::new(error)))?;
+    let endpoint =
+        endpoints.for_peer(&mut sockets).await.map_err(|cause| unreachable(to, cause))?;
     let addr = sockets.into_iter().fold(EndpointAddr::new(id), EndpointAddr::with_ip_addr);
     let addr = traversal.with_relay(addr);
     let alpn = traversal.alpn(purpose);

@@ -1,8 +1,8 @@
 //! The iroh endpoints of a transport, and their settings.
 //!
-//! Guarantees that both IPv4 and IPv6 peers are reachable. Address lookup, port mapping and
-//! datagrams are disabled. Each connection has one main stream, and one bulk stream in each
-//! direction.
+//! Guarantees that both IPv4 and IPv6 peers are reachable, except from a node that listens on one
+//! address of a network interface. Address lookup, port mapping and datagrams are disabled. Each
+//! connection has one main stream, and one bulk stream in each direction.
 //!
 //! One iroh feature cannot be disabled: connected peers exchange their socket addresses and try
 //! those too. Traffic may therefore use an address other than the one dialed. Each extra path also
@@ -10,8 +10,9 @@
 //! socket in a second address family until it needs one.
 
 use std::{
+    io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, Once},
     time::Duration,
 };
 
@@ -41,11 +42,25 @@ pub struct IrohConfig {
 }
 
 /// The address families in which an endpoint has a socket.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Families {
     /// Only the family of [`IrohConfig::bind`].
     Single,
+    /// That family, until a peer needs the other one.
+    OnDemand,
     Both,
+}
+
+impl Families {
+    /// Returns the families of a node. Each of its sockets accepts connections, and a socket in the
+    /// other family could not be restricted to the network of a specific address.
+    pub fn of_node(bind: IpAddr, has_relay: bool) -> Self {
+        if bind.is_unspecified() || bind.is_loopback() || has_relay {
+            Families::Both
+        } else {
+            Families::Single
+        }
+    }
 }
 
 /// A transport's endpoints. iroh cannot add a socket to an existing endpoint.
@@ -56,6 +71,8 @@ pub(super) struct Endpoints {
     /// The endpoint for peers that the primary one cannot reach, and the task that refuses
     /// connections to it. Holds `None` if the transport was closed before it needed one.
     dual_stack: OnceCell<Option<(Endpoint, JoinSet<()>)>>,
+    /// Limits the warnings about peers in the other family to one.
+    warning: Once,
 }
 
 impl Endpoints {
@@ -66,16 +83,35 @@ impl Endpoints {
         families: Families,
     ) -> Result<Self, NetError> {
         let primary = open(config, traversal, congestion, families).await?;
-        Ok(Self { primary, families, config: config.clone(), dual_stack: OnceCell::new() })
+        Ok(Self {
+            primary,
+            families,
+            config: config.clone(),
+            dual_stack: OnceCell::new(),
+            warning: Once::new(),
+        })
     }
 
-    /// Returns an endpoint that can dial all of a peer's addresses.
-    pub async fn for_peer(&self, addresses: &[SocketAddr]) -> Result<&Endpoint, NetError> {
+    /// Returns an endpoint for a peer, and removes the addresses that it cannot dial.
+    pub async fn for_peer(&self, addresses: &mut Vec<SocketAddr>) -> Result<&Endpoint, Cause> {
         let IrohConfig { secret, bind } = &self.config;
         let is_same_family =
             |addr: &SocketAddr| addr.ip().to_canonical().is_ipv4() == bind.is_ipv4();
         if self.families == Families::Both || addresses.iter().all(is_same_family) {
             return Ok(&self.primary);
+        }
+        if self.families == Families::Single {
+            addresses.retain(is_same_family);
+            if !addresses.is_empty() {
+                return Ok(&self.primary);
+            }
+            let reason = format!(
+                "this node listens on {}, and cannot reach peers in the other address family; to \
+                 mix IPv4 and IPv6, listen on a wildcard address and use --advertise",
+                bind.ip()
+            );
+            self.warning.call_once(|| tracing::warn!("{reason}"));
+            return Err(Arc::new(io::Error::new(io::ErrorKind::NetworkUnreachable, reason)));
         }
         let bound = self.dual_stack.get_or_try_init(|| async {
             let config = IrohConfig { secret: secret.clone(), bind: (bind.ip(), 0).into() };
@@ -91,7 +127,8 @@ impl Endpoints {
             });
             Ok::<_, NetError>(Some((endpoint, task)))
         });
-        bound.await?.as_ref().map(|(endpoint, _)| endpoint).ok_or(NetError::Closed)
+        let bound = bound.await.and_then(|it| it.as_ref().ok_or(NetError::Closed));
+        bound.map(|(endpoint, _)| endpoint).map_err(|error| Arc::new(error) as _)
     }
 
     /// Closes every connection, and prevents new ones.
@@ -178,4 +215,30 @@ fn transport_config(
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(keep_alive)
         .build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio_real::test(crate = "tokio_real")]
+    async fn node_with_a_specific_address_opens_no_other_socket() {
+        let families = |ip: &str, has_relay| Families::of_node(ip.parse().unwrap(), has_relay);
+        for ip in ["0.0.0.0", "::", "127.0.0.1", "::1"] {
+            assert_eq!(families(ip, false), Families::Both);
+        }
+        assert_eq!(families("10.0.0.1", true), Families::Both);
+
+        let [ipv4, ipv6] = ["127.0.0.1:0", "[::1]:0"].map(|it| it.parse().unwrap());
+        let config = IrohConfig { secret: Secret::generate(), bind: ipv4 };
+        let (traversal, congestion) = Default::default();
+        let bound = Endpoints::bind(&config, &traversal, congestion, families("10.0.0.1", false));
+        let endpoints = bound.await.unwrap();
+        let mut addresses = vec![ipv6, ipv4];
+        assert_eq!(endpoints.for_peer(&mut addresses).await.unwrap().bound_sockets().len(), 1);
+        assert_eq!(addresses, [ipv4]);
+        let error = endpoints.for_peer(&mut vec![ipv6]).await.unwrap_err();
+        assert!(error.to_string().contains("wildcard address"), "{error}");
+        endpoints.close().await;
+    }
 }
