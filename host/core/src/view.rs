@@ -17,7 +17,7 @@ mod components;
 use crate::key::{Key, KeyRange};
 
 pub use alias::{Alias, AliasTarget, Canary};
-pub use components::Components;
+pub use components::{Components, clamped_slice};
 pub use error::HostError;
 pub use record::{At, Item, Page, Record};
 

@@ -318,7 +318,7 @@ fn check_share<S: State>(
 }
 
 fn is_stored_large<S: State>(state: &S, component: &ComponentHash) -> Result<bool, HostError> {
-    Ok(state.component(component)?.is_some_and(|bytes| bytes.len() > COMPONENT_BYTES_MAX))
+    Ok(state.component_size(component)?.is_some_and(|bytes| bytes > COMPONENT_BYTES_MAX))
 }
 
 /// Drops the oldest large component that `owner` deployed under `name` from the alias's history,

@@ -34,8 +34,7 @@ pub async fn aliases(node: &LocalNode) -> Result<Vec<ComponentInfo>, ErrorReply>
     let read = replica.reader.fetch(|view, _| {
         let info = |(name, alias): (Name, Arc<Alias>)| {
             let AliasTarget { component, time, .. } = *alias.current();
-            let bytes =
-                view.components().component(&component)?.map_or(0, |bytes| bytes.len() as u64);
+            let bytes = view.components().component_size(&component)?.unwrap_or(0) as u64;
             let canary =
                 alias.canary.as_ref().map(|canary| (canary.target.component, canary.percent));
             Ok(ComponentInfo { name, component, bytes, uploaded: time, canary })
@@ -61,14 +60,16 @@ pub async fn component_part(
     Component { component, offset }: Component,
 ) -> Result<ComponentPart, ErrorReply> {
     let replica = catalog_replica(node).await?;
-    let read = replica.reader.fetch(move |view, _| view.components().component(&component)).await;
-    let Some(bytes) = read.map_err(failed)? else {
+    let start = usize::try_from(offset).unwrap_or(usize::MAX);
+    let read = replica.reader.fetch(move |view, _| {
+        let range = start..start.saturating_add(UPLOAD_PART_BYTES_MAX);
+        let bytes = view.components().component_part(&component, range)?;
+        Ok(view.components().component_size(&component)?.zip(bytes))
+    });
+    let Some((total, bytes)) = read.await.map_err(failed)? else {
         return Err(ErrorReply::NotFound { what: format!("component {component}") });
     };
-    let begin = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
-    let end = bytes.len().min(begin.saturating_add(UPLOAD_PART_BYTES_MAX));
-    let part = ComponentPart { total: bytes.len() as u64, bytes: bytes.slice(begin..end) };
-    Ok(part)
+    Ok(ComponentPart { total: total as u64, bytes })
 }
 
 /// Returns the functions of a component.

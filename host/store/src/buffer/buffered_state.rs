@@ -355,8 +355,8 @@ impl Components for BufferedState {
         self.overlay()?.component(hash)
     }
 
-    fn has_component(&self, hash: &ComponentHash) -> Result<bool, HostError> {
-        self.overlay()?.has_component(hash)
+    fn component_size(&self, hash: &ComponentHash) -> Result<Option<usize>, HostError> {
+        self.overlay()?.component_size(hash)
     }
 
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError> {

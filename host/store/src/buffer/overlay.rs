@@ -12,7 +12,7 @@ use std::sync::Arc;
 use aspen_core::ids::{ComponentHash, Name, Revision};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::state::Ownership;
-use aspen_core::view::{Alias, Components, HostError, Record, View};
+use aspen_core::view::{Alias, Components, HostError, Record, View, clamped_slice};
 use bytes::Bytes;
 use rusqlite::Connection;
 
@@ -189,10 +189,21 @@ impl Components for OverlayView<'_> {
         }
     }
 
-    fn has_component(&self, hash: &ComponentHash) -> Result<bool, HostError> {
+    fn component_size(&self, hash: &ComponentHash) -> Result<Option<usize>, HostError> {
         match self.newest_first().find_map(|memtable| memtable.components.get(hash)) {
-            Some(bytes) => Ok(bytes.is_some()),
-            None => self.file()?.has_component(hash),
+            Some(bytes) => Ok(bytes.as_ref().map(Bytes::len)),
+            None => self.file()?.component_size(hash),
+        }
+    }
+
+    fn component_part(
+        &self,
+        hash: &ComponentHash,
+        range: Range<usize>,
+    ) -> Result<Option<Bytes>, HostError> {
+        match self.newest_first().find_map(|memtable| memtable.components.get(hash)) {
+            Some(bytes) => Ok(bytes.as_ref().map(|bytes| clamped_slice(bytes, range))),
+            None => self.file()?.component_part(hash, range),
         }
     }
 

@@ -3,6 +3,7 @@
 //! Guarantees the same order and content as [`aspen_core::state::Model`]. The connection's owner
 //! holds a transaction, so all reads see one revision. `records.rs` writes these rows.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use aspen_core::codec::decode;
@@ -93,10 +94,24 @@ impl Components for SqliteView<'_> {
         }
     }
 
-    fn has_component(&self, hash: &ComponentHash) -> Result<bool, HostError> {
-        let sql = "SELECT 1 FROM component WHERE hash = ?1";
-        let found = self.0.prepare_cached(sql).and_then(|mut it| it.exists([hash.as_bytes()]));
-        found.map_err(|error| HostError::new("looking up a component", error))
+    fn component_size(&self, hash: &ComponentHash) -> Result<Option<usize>, HostError> {
+        // SQLite takes the length of a blob from the row's header.
+        let sql = "SELECT length(bytes) FROM component WHERE hash = ?1";
+        first_row(self.0, sql, [hash.as_bytes()], |row| Ok(row.get::<_, u32>(0)? as usize))
+            .map_err(|error| HostError::new("looking up a component", error))
+    }
+
+    fn component_part(
+        &self,
+        hash: &ComponentHash,
+        range: Range<usize>,
+    ) -> Result<Option<Bytes>, HostError> {
+        let sql = "SELECT substr(bytes, ?2 + 1, ?3) FROM component WHERE hash = ?1";
+        // No component is this large.
+        let [start, length] = [range.start, range.len()].map(|it| it.min(1 << 30) as u32);
+        let part = |row: &Row<'_>| Ok(Bytes::copy_from_slice(blob(row, 0)?));
+        first_row(self.0, sql, (hash.as_bytes(), start, length), part)
+            .map_err(|error| HostError::new("reading a component", error))
     }
 
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError> {

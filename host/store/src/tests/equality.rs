@@ -246,7 +246,11 @@ fn content(view: &dyn View, reverse: bool) -> Content {
         assert_eq!(view.components().alias(name).unwrap().as_ref(), Some(alias));
         for component in alias.components() {
             assert!(view.components().has_component(component).unwrap());
-            assert!(view.components().component(component).unwrap().is_some());
+            let whole = view.components().component(component).unwrap().unwrap();
+            assert_eq!(view.components().component_size(component).unwrap(), Some(whole.len()));
+            let part = |range| view.components().component_part(component, range).unwrap().unwrap();
+            assert_eq!([part(0..7), part(7..usize::MAX)].concat(), whole);
+            assert!(part(whole.len()..usize::MAX).is_empty());
         }
     }
     for number in 0..3u8 {
