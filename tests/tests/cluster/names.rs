@@ -119,28 +119,33 @@ async fn cluster_canary_gets_its_share_of_tags_and_the_same_ones_after_a_restart
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_concurrent_deployments_agree_on_every_shard_or_fail() {
+async fn cluster_concurrent_deployments_agree_on_every_shard() {
     let cluster = Cluster::with_shards(1, 8, Timing::default()).await;
     let client = cluster.client().await;
     let functions = client.functions();
     let first = functions.upload("one", which(1)).await.unwrap();
     let second = functions.upload("two", which(2)).await.unwrap();
     let deploy = |hash| functions.set_alias("it", hash);
-    let mut errors = vec![];
-    for _ in 0..20 {
-        let (one, two) = futures::future::join(deploy(first), deploy(second)).await;
-        errors.extend(one.err().into_iter().chain(two.err()));
-        if !errors.is_empty() {
-            break;
-        }
+    for round in 0..20 {
+        let other = async {
+            match round % 2 {
+                0 => deploy(second).await,
+                _ => functions.upload("it", which(2)).await.map(drop),
+            }
+        };
+        futures::try_join!(deploy(first), other).unwrap();
+        let is_second = functions.history("it").await.unwrap().current().component == second;
         let places = places(&client).await;
-        assert!(places.iter().all(|it| *it == places[0]), "{places:?}");
+        assert!(places.iter().all(|it| *it == is_second), "{places:?}");
     }
-    let [error] = &errors[..] else { panic!("the later deployment succeeds: {errors:?}") };
-    assert_eq!(error.kind(), ErrorKind::OutcomeUnknown);
-    assert!(error.to_string().contains("changed by two requests at once"), "{error}");
-    deploy(second).await.unwrap();
-    assert!(places(&client).await.iter().all(|is_second| *is_second));
+    for _ in 0..10 {
+        futures::try_join!(deploy(first), functions.remove_alias("it")).unwrap();
+        let exists = functions.history("it").await.is_ok();
+        for tag in 0..40 {
+            let reply = client.call("it", "which", format!("{{t{tag}}}/a"), &[]).await;
+            assert_eq!(reply.is_ok(), exists, "{reply:?}");
+        }
+    }
     client.close().await;
     cluster.stop().await;
 }

@@ -2,9 +2,11 @@
 //!
 //! Changes are applied shard by shard. After a partial failure, repeat the request to update the
 //! remaining shards. Concurrent changes of one alias can reach the shards in different orders. Each
-//! starts on shard 0, so the one that shard 0 no longer has at the end fails.
+//! starts on shard 0, and is repeated until shard 0 still has it at the end. The last write to any
+//! shard therefore equals the last write to shard 0.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::Manifest;
@@ -13,6 +15,7 @@ use aspen_core::limits::ALIAS_FUEL_MAX;
 use aspen_core::view::Alias;
 use aspen_protocol::{ComponentInfo, request};
 use futures::FutureExt;
+use tokio::time::{Instant, sleep};
 
 use crate::arguments::to_name;
 use crate::error::{Error, ErrorKind};
@@ -20,6 +23,12 @@ use crate::functions::calls::to_component;
 use crate::handles::Functions;
 use crate::tables::dependents::Deployment;
 use crate::tables::deploy::{Prepared, assign};
+
+/// Maximum number of times that a change is made while other changes overwrite it.
+const CHANGE_ATTEMPTS_MAX: u32 = 8;
+
+/// The longest pause before a change is repeated.
+const CHANGE_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 impl Functions<'_> {
     /// Points an alias to a previously uploaded component on every shard.
@@ -39,15 +48,19 @@ impl Functions<'_> {
     /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
     /// remaining shards.
     pub async fn remove_alias(self, name: &str) -> Result<bool, Error> {
-        let name = to_name(name)?;
-        if let Some(tables) = self.tables {
-            tables.wait_for_alias(&name).boxed().await?;
-            if !self.allow.failing_timers {
-                tables.check_removal(&name).boxed().await?;
+        let name = &to_name(name)?;
+        let has_existed = &AtomicBool::new(false);
+        let remove = || async move {
+            if let Some(tables) = self.tables {
+                tables.wait_for_alias(name).boxed().await?;
+                if !self.allow.failing_timers {
+                    tables.check_removal(name).boxed().await?;
+                }
             }
-        }
-        let has_existed = self.remove_from_shards(name.clone()).await?;
-        self.confirm(&name, |alias| alias.is_none()).await.map(|()| has_existed)
+            has_existed.fetch_or(self.remove_from_shards(name.clone()).await?, Ordering::Relaxed);
+            self.confirm(name, |alias| alias.is_none()).await
+        };
+        until_confirmed(name, remove).await.map(|()| has_existed.load(Ordering::Relaxed))
     }
 
     /// Removes an alias without checks. Returns false if no shard had it.
@@ -74,16 +87,19 @@ impl Functions<'_> {
     /// `NotFound` if the component has not been uploaded. `OutcomeUnknown` if some shards may have
     /// been updated; repeat the request to update the remaining shards.
     pub async fn canary(self, name: &str, share: Option<(ComponentHash, u8)>) -> Result<(), Error> {
-        let name = to_name(name)?;
+        let name = &to_name(name)?;
         if let Some((component, percent)) = share {
-            return self.deploy(&name, component, Some(percent), None).boxed().await;
+            return self.deploy(name, component, Some(percent), None).boxed().await;
         }
-        if let Some(tables) = self.tables.filter(|_| !self.allow.failing_timers) {
-            tables.check_end_of_canary(&name).boxed().await?;
-        }
-        let end = Command::Canary { name: name.clone(), canary: None, source: None };
-        self.update_alias(&end).await?;
-        self.confirm(&name, |alias| alias.is_some_and(|it| it.canary.is_none())).await
+        let end = || async move {
+            if let Some(tables) = self.tables.filter(|_| !self.allow.failing_timers) {
+                tables.check_end_of_canary(name).boxed().await?;
+            }
+            let end = Command::Canary { name: name.clone(), canary: None, source: None };
+            self.update_alias(&end).await?;
+            self.confirm(name, |alias| alias.is_some_and(|it| it.canary.is_none())).await
+        };
+        until_confirmed(name, end).await
     }
 
     /// Points `name` to a component from the history of the alias `source`. Behaves like
@@ -116,33 +132,29 @@ impl Functions<'_> {
                 "fuel limit is {limit}; the range is 1 to {ALIAS_FUEL_MAX}"
             )));
         }
-        let name = to_name(name)?;
+        let name = &to_name(name)?;
         let limit = limit.map(Fuel::new);
-        self.update_alias(&Command::LimitFuel { name: name.clone(), limit }).await?;
-        self.confirm(&name, |alias| alias.is_some_and(|it| it.fuel_limit == limit)).await
+        let set = || async move {
+            self.update_alias(&Command::LimitFuel { name: name.clone(), limit }).await?;
+            self.confirm(name, |alias| alias.is_some_and(|it| it.fuel_limit == limit)).await
+        };
+        until_confirmed(name, set).await
     }
 
-    /// Fails unless an alias that has just been updated on every shard is still as expected.
+    /// Returns true if an alias that has just been updated on every shard is still as expected.
     async fn confirm(
         self,
         name: &Name,
         is_expected: impl FnOnce(Option<Alias>) -> bool,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         if name.is_staging() || self.client.router().all().count() == 1 {
-            return Ok(());
+            return Ok(true);
         }
         let alias = match self.history(name.as_str()).boxed().await {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             result => Some(result.map_err(|error| error.partial_if(true))?),
         };
-        if is_expected(alias) {
-            return Ok(());
-        }
-        let reason = format!(
-            "alias {name} was changed by two requests at once, so its shards may differ; repeat \
-             the change that should remain"
-        );
-        Err(Error::new(ErrorKind::OutcomeUnknown, reason))
+        Ok(is_expected(alias))
     }
 
     /// Proposes an alias change on every shard.
@@ -186,10 +198,23 @@ impl Functions<'_> {
         component: ComponentHash,
         uploaded: Option<&[u8]>,
         source: Option<Name>,
-        store: impl FnOnce(Name) -> F,
+        store: impl Fn(Name) -> F,
     ) -> Result<(), Error> {
+        let deploy = || self.deploy_once(deployment, component, uploaded, source.clone(), &store);
+        until_confirmed(deployment.alias, deploy).await
+    }
+
+    /// Returns false if another change of the alias has overwritten this one.
+    async fn deploy_once<F: Future<Output = Result<(), Error>>>(
+        self,
+        deployment: Deployment<'_>,
+        component: ComponentHash,
+        uploaded: Option<&[u8]>,
+        source: Option<Name>,
+        store: impl FnOnce(Name) -> F,
+    ) -> Result<bool, Error> {
         let alias = deployment.alias;
-        let Some(tables) = self.tables else { return store(alias.clone()).await };
+        let Some(tables) = self.tables else { return store(alias.clone()).await.map(|()| true) };
         let mut prepared = tables.prepare(deployment, component, uploaded).boxed().await?;
         match prepared {
             Prepared::Running(_) => {}
@@ -203,7 +228,7 @@ impl Functions<'_> {
             tables.wait(job).boxed().await?;
         }
         self.client.routes().evict(alias.as_str());
-        let Prepared::Direct { last_job } = prepared else { return Ok(()) };
+        let Prepared::Direct { last_job } = prepared else { return Ok(true) };
         let checked = tables.check_no_overlap(deployment, component, last_job).boxed().await;
         checked.map_err(|error| error.partial_if(true))?;
         let is_deployed = |alias: Alias| match (deployment.canary, &alias.canary) {
@@ -240,7 +265,9 @@ impl Functions<'_> {
             let part = self.client.send(ShardId::new(0), request).await?;
             whole.extend_from_slice(&part.bytes);
             if whole.len() as u64 >= part.total {
-                return Ok(whole);
+                let is_intact = ComponentHash::of(&whole) == component;
+                let reason = format!("component {component} does not match its hash");
+                return is_intact.then_some(whole).ok_or(Error::new(ErrorKind::Internal, reason));
             }
             if part.bytes.is_empty() {
                 return Err(Error::protocol());
@@ -258,4 +285,25 @@ impl Functions<'_> {
         self.client.routes().replace(component, &manifest);
         Ok(manifest)
     }
+}
+
+/// Repeats a change of an alias until it returns true.
+async fn until_confirmed<F: Future<Output = Result<bool, Error>>>(
+    name: &Name,
+    change: impl Fn() -> F,
+) -> Result<(), Error> {
+    for attempt in 0..CHANGE_ATTEMPTS_MAX {
+        let started = Instant::now();
+        if change().await.map_err(|error| error.partial_if(attempt > 0))? {
+            return Ok(());
+        }
+        // The other change needs about as long to confirm itself.
+        let factor = rand::random_range(1.0..f64::from(2 << attempt));
+        sleep(started.elapsed().mul_f64(factor).min(CHANGE_PAUSE_MAX)).await;
+    }
+    let reason = format!(
+        "other requests keep changing alias {name}, so its shards may differ; repeat the change \
+         that should remain"
+    );
+    Err(Error::new(ErrorKind::OutcomeUnknown, reason))
 }
