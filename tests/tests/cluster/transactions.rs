@@ -94,6 +94,24 @@ async fn cluster_conflicting_closures_lose_no_updates() {
     cluster.stop().await;
 }
 
+#[tokio::test]
+async fn closure_that_loses_every_attempt_names_the_hot_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = aspen_node::open(directory.path()).await.unwrap();
+    let client = &store.client();
+    let starved = client.transact(|t| async move {
+        t.get("cold").await?;
+        t.get("hot").await?;
+        t.put("cold", "1");
+        client.put("hot", "1").await.map(drop)
+    });
+    let error = starved.await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Conflict);
+    assert_eq!(Vec::from_iter(error.conflicts().iter().map(|it| it.key.to_string())), ["hot"]);
+    assert!(error.to_string().contains("with a function"), "{error}");
+    store.close().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_closure_reads_a_consistent_view_and_detects_conflicts() {
     let dir = tempfile::tempdir().unwrap();

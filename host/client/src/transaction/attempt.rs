@@ -200,6 +200,11 @@ impl Transaction {
         &self.client
     }
 
+    /// Takes the conflict that ended this attempt.
+    pub(super) fn take_conflict(&self) -> Option<Error> {
+        self.locked().conflict.take()
+    }
+
     /// Takes the current records if an earlier read was invalidated.
     ///
     /// A closure may fail because its reads on different shards contradict each other, so those

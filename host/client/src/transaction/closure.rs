@@ -110,7 +110,13 @@ impl Client {
     /// Returns a caller-driven retry loop, for language bindings that cannot pass a Rust closure.
     pub fn attempts(&self) -> Attempts {
         let backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-        Attempts { client: self.clone(), known: BTreeMap::new(), backoff, started: 0 }
+        Attempts {
+            client: self.clone(),
+            known: BTreeMap::new(),
+            conflict: None,
+            backoff,
+            started: 0,
+        }
     }
 }
 
@@ -119,6 +125,8 @@ pub struct Attempts {
     client: Client,
     /// The records returned by the last conflict.
     known: CurrentRecords,
+    /// The last conflict, which names the contended keys.
+    conflict: Option<Error>,
     backoff: Backoff,
     started: u32,
 }
@@ -131,13 +139,14 @@ impl Attempts {
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.0..1.0))).await;
         }
         if self.started >= ATTEMPTS_MAX {
-            return Err(Error::new(
-                ErrorKind::Conflict,
-                format!(
-                    "transaction failed with a conflict on all {ATTEMPTS_MAX} attempts; update \
-                     hot keys with a function, which waits its turn instead"
-                ),
-            ));
+            let reason = format!(
+                "transaction failed on all {ATTEMPTS_MAX} attempts (update hot keys with a \
+                 function, which waits its turn instead)"
+            );
+            return Err(match self.conflict.take() {
+                Some(conflict) => conflict.context(&reason),
+                None => Error::new(ErrorKind::Conflict, reason),
+            });
         }
         // After a longer backoff, the records from the last conflict are probably outdated. Reusing
         // them would make every attempt fail for as long as another client keeps writing.
@@ -166,7 +175,7 @@ impl Attempts {
         Ok(match ended {
             Ok((value, revision)) => Some(TransactionReply { value, revision, attempts }),
             Err(now) => {
-                self.known = now;
+                self.record_conflict(transaction, now);
                 None
             }
         })
@@ -194,7 +203,13 @@ impl Attempts {
             }
         };
         let reply = |(revision, value)| TransactionReply { value, revision, attempts };
-        Ok(ended.map(|first| first.map(reply)).map_err(|now| self.known = now).ok())
+        let ended = ended.map_err(|now| self.record_conflict(transaction, now));
+        Ok(ended.ok().map(|first| first.map(reply)))
+    }
+
+    fn record_conflict(&mut self, transaction: &Transaction, now: CurrentRecords) {
+        self.known = now;
+        self.conflict = transaction.take_conflict();
     }
 }
 

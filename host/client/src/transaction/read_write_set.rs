@@ -36,6 +36,8 @@ pub struct ReadWriteSet {
     pub error: Option<Error>,
     /// The current records, set when an earlier read is invalidated.
     pub changed: Option<CurrentRecords>,
+    /// The conflict that ended the attempt.
+    pub conflict: Option<Error>,
 }
 
 impl ReadWriteSet {
@@ -114,7 +116,10 @@ impl ReadWriteSet {
     /// values; the rest are unchanged.
     pub fn after_conflict(&mut self, outcome: Outcome) -> Result<CurrentRecords, Error> {
         let conflicts = match outcome {
-            Outcome::Conflict { conflicts, .. } => conflicts,
+            Outcome::Conflict { revision, conflicts } => {
+                self.conflict = Some(Error::conflict(revision, conflicts.clone()));
+                conflicts
+            }
             // The revision is too old to validate, so reread everything.
             Outcome::Refused(Refusal::RevisionTooOld { .. }) => return Ok(CurrentRecords::new()),
             Outcome::Refused(refusal) => return Err(refusal.into()),
