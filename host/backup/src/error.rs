@@ -64,8 +64,8 @@ pub enum BackupError {
         DIRECTORY`", path.display()))]
     Archive { path: PathBuf },
     /// The directory has no manifest.
-    #[snafu(display("{} is not a complete backup: manifest.json is missing; `aspen backup` resumes \
-        an interrupted backup", path.display()))]
+    #[snafu(display("{} is not a complete backup: manifest.json is missing; wait for a running \
+        backup, or repeat the command of an interrupted one", path.display()))]
     Incomplete { path: PathBuf },
     /// A backup file is missing.
     #[snafu(display("{} is missing", path.display()))]

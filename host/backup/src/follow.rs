@@ -9,13 +9,14 @@
 //! the cluster retains the intervening changes. A longer outage leaves a gap and immediately
 //! triggers a new base backup, as does the loss of files from the directory.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aspen_client::{
     Client, Error, ErrorKind, KeyRange, ShardId, Timestamp, Watch, WatchFrom, WatchOptions,
+    WatchToken,
 };
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
@@ -135,6 +136,8 @@ struct Progress {
     /// The time at which change capture started: `None` if it has not started yet, and 0 if it
     /// started in an earlier run.
     since: Cell<Option<Timestamp>>,
+    /// The start of a chain that has no segment yet. A full backup may already depend on it.
+    start: RefCell<Option<(WatchToken, Timestamp)>>,
     /// The timestamp of a full backup after which all changes have been saved without gaps.
     base: Cell<Option<u64>>,
     /// The cluster's time at the latest watermark. This machine's clock may disagree.
@@ -166,6 +169,7 @@ async fn keep_base(
             // After a gap, the chain has already restarted.
             if !matches!(error, BackupError::Gap { .. }) {
                 progress.since.set(None);
+                progress.start.take();
                 progress.is_broken.set(true);
             }
         }
@@ -322,8 +326,7 @@ impl Follower<'_> {
                 }
             }
         }
-        let watch = from(WatchFrom::Now).await?;
-        let since = client.watermark(KeyRange::backed_up()).await?.time;
+        let (watch, since) = start_chain(client, progress).await?;
         let first = Segment::first(cluster.into(), number, since.get());
         let last = Segment { recipients: files.recipients(), ..first };
         progress.since.set(Some(since));
@@ -343,6 +346,7 @@ impl Follower<'_> {
         let mut is_last = false;
         loop {
             let change_sets = self.step(progress).await?;
+            progress.start.take();
             let time = Timestamp::new(self.last.until);
             let both = progress.base.get().zip(progress.since.get());
             let is_restorable = both.is_some_and(|(base, since)| base >= since.get());
@@ -448,6 +452,23 @@ impl Follower<'_> {
         self.shared = shared;
         file.map(PartWriter::finish).transpose()
     }
+}
+
+/// Returns a watch and the time from which it has all changes. If an earlier attempt failed before
+/// its first segment, this one has the same start.
+async fn start_chain(client: &Client, progress: &Progress) -> Result<(Watch, Timestamp), Error> {
+    let from = |from| client.watch(KeyRange::backed_up(), WatchOptions::default().from(from));
+    let earlier = progress.start.borrow().clone();
+    if let Some((token, since)) = earlier {
+        match from(WatchFrom::Token(token)).await {
+            Err(error) if error.kind() == ErrorKind::Compacted => {}
+            watch => return Ok((watch?, since)),
+        }
+    }
+    let watch = from(WatchFrom::Now).await?;
+    let since = client.watermark(KeyRange::backed_up()).await?.time;
+    progress.start.replace(Some((watch.token(), since)));
+    Ok((watch, since))
 }
 
 async fn write(mut parts: PartFiles, sets: Vec<ChangeSet>) -> Result<PartFiles, BackupError> {

@@ -5,12 +5,15 @@
 //! determines the fault and its position, but the contents of the files vary between runs. Out of
 //! scope: the log after a crash (`docs/internals/testing.md`).
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use aspen_backup::{self as backup, BackupError, Files, FollowOptions, Keys, Restorable};
+use aspen_backup::{
+    self as backup, BackupError, Files, FollowEvent, FollowOptions, Keys, Restorable,
+};
 use aspen_client::{Client, Error, ErrorKind, KeyRange, ScanOptions, WatchFrom, WatchOptions, ttl};
 use aspen_core::ids::{ComponentHash, Revision, ShardId};
 use aspen_node::Timing;
@@ -377,6 +380,38 @@ async fn followed(saved: &Files, component: &[u8]) -> Model {
     backup::follow(&client, saved, options, writes, |_| {}).await.unwrap();
     store.close().await;
     model
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn continuous_backup_has_no_gap_if_its_first_segment_fails() {
+    let [directory, path] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let store = aspen_node::open_sharded(directory.path(), 1).await.unwrap();
+    let client = store.client();
+    let component = wat::parse_str(COMPONENT).unwrap();
+    let hash = client.functions().upload("saved", component).await.unwrap();
+    let obstacle = path.path().join(format!("changes/component-{hash}.wasm.partial"));
+    fs::create_dir_all(&obstacle).unwrap();
+    let saved = &Files::new(path.path(), Keys::default());
+    let (failures, segments) = (Cell::new(0), Cell::new(0));
+    let report = |event: FollowEvent<'_>| match event {
+        FollowEvent::Failed(_) => failures.set(failures.get() + 1),
+        FollowEvent::Until { is_restorable: true, .. } => segments.set(segments.get() + 1),
+        _ => {}
+    };
+    let recover = async {
+        until("a full backup", async || backup::latest(saved).is_ok()).await;
+        Model::default().write(&client, 20).await;
+        let before = failures.get();
+        until("two more attempts", async || failures.get() > before + 1).await;
+        fs::remove_dir(&obstacle).unwrap();
+        until("a segment", async || segments.get() > 0).await;
+    };
+    let every = Duration::from_millis(100);
+    let options = FollowOptions { every, base_interval: Duration::MAX, keep: None, rate: None };
+    backup::follow(&client, saved, options, recover, report).await.unwrap();
+    let ranges = backup::ranges(saved).unwrap();
+    assert!(matches!(ranges[..], [(first, last)] if first < last), "{ranges:?}");
+    store.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

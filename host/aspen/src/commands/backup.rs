@@ -233,9 +233,11 @@ pub async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
     let rate = copying.rate;
     let follow = FollowOptions { every, base_interval, keep, rate };
     let bar = Bar::new("copied");
+    let saved = std::cell::Cell::new(None);
     let emit = |followed: FollowEvent<'_>| match followed {
         FollowEvent::Copied(size) => bar.add(size),
         FollowEvent::Until { time, change_sets, is_restorable } => {
+            saved.set(Some(time).filter(|_| is_restorable).or(saved.get()));
             bar.bar.set_message(format!("backed up through {}", exact_time(time)));
             if let Some(file) = metrics_file.as_ref().filter(|_| is_restorable)
                 && let Err(error) = replace_file(file, &text_of_backup(time))
@@ -253,7 +255,10 @@ pub async fn follow(client: &Client, options: &Follow) -> Result<(), Failure> {
             let text = format!("full backup: {keys} keys, {}, as of {at}", size(bytes));
             let _ = emit(*json, &text, &json!({ "keys": keys, "bytes": bytes, "time": time }));
         }
-        FollowEvent::Failed(error) => eprintln!("aspen: {error}; retrying"),
+        FollowEvent::Failed(error) => {
+            let through = saved.get().map(|it| format!(" (backed up through {})", exact_time(it)));
+            eprintln!("aspen: {error}; retrying{}", through.unwrap_or_default());
+        }
     };
     let files = copying.encryption.files(directory);
     Ok(backup::follow(client, &files, follow, stop_signal(), emit).await?)
