@@ -9,6 +9,7 @@ import os
 import resource
 import signal
 
+import tpcc
 from stores import Aspen, expect
 from system import ROOT, log, run
 
@@ -17,6 +18,8 @@ CLUSTERS = [(3, 1, 20_000), (3, 8, 20_000), (1, 1, 300_000)]
 # Operations in flight, and connections.
 CLIENTS = [(1, 1), (200, 1), (200, 100)]
 ROWS = 10_000
+# A small TPC-C, whose warehouses are on different shards.
+TPCC = dict(warehouses=4, percent=5, shards=8)
 
 
 def train(options, directory):
@@ -36,14 +39,30 @@ def train(options, directory):
             if shards > 1:
                 run_commands(store, users)
             run_loads(store)
-            for node in store.nodes:
-                expect(f"the exit code of node {node}", store.stop(node, signal.SIGTERM), 0)
+            stop(store)
+    run_tpcc(options, directory)
+
+
+def stop(store):
+    for node in store.nodes:
+        expect(f"the exit code of node {node}", store.stop(node, signal.SIGTERM), 0)
+
+
+def run_tpcc(options, directory):
+    log("training; TPC-C")
+    vars(options).update(TPCC)
+    files = tpcc.generate(options, directory)
+    with tpcc.Aspen(directory / "store", options, 3, 2) as store:
+        store.start(options.shards)
+        store.import_tables(files)
+        for clients in store.CLIENTS[:2]:
+            tpcc.drive(store, "standard", clients, 10)
+        tpcc.audit(store)
+        stop(store)
 
 
 def run_loads(store):
-    # The accounts have no common tag, so calls need a single shard.
-    calls = ["transfer", "query"] if store.shards == 1 else []
-    for operation in ["put", "get", *calls]:
+    for operation in ["put", "get", "transfer", "query"]:
         for in_flight, connections in CLIENTS:
             store.load(
                 operation, in_flight=in_flight, connections=connections, warm_up=0,
