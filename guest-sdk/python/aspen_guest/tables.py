@@ -284,8 +284,8 @@ class _Selection:
         copy.__dict__ = self.__dict__ | changes
         return copy
 
-    def _bounded(self, gt: object, ge: object, lt: object, le: object) -> Self:
-        return self._with(_lower=_bound(self._lower, gt, ge), _upper=_bound(self._upper, lt, le))
+    def _bounded(self, gt: object, gte: object, lt: object, lte: object) -> Self:
+        return self._with(_lower=_bound(self._lower, gt, gte), _upper=_bound(self._upper, lt, lte))
 
     def _request(self, operation: _host.Operation, *rest: object) -> bytes:
         request = (self._index, self._equal, self._lower, self._upper, *rest)
@@ -312,10 +312,10 @@ class Select(_Selection, Generic[Row]):
         return selection  # type: ignore[no-any-return]
 
     def range(
-        self, *, gt: object = None, ge: object = None, lt: object = None, le: object = None
+        self, *, gt: object = None, gte: object = None, lt: object = None, lte: object = None
     ) -> Self:
         """Bounds the first field that has no value yet. Any bound excludes rows with `None`."""
-        return self._bounded(gt, ge, lt, le)
+        return self._bounded(gt, gte, lt, lte)
 
     def reverse(self) -> Self:
         """Returns the selection in the opposite order."""
@@ -381,10 +381,10 @@ class Groups(_Selection):
     _sum_type: type | None = None
 
     def range(
-        self, *, gt: object = None, ge: object = None, lt: object = None, le: object = None
+        self, *, gt: object = None, gte: object = None, lt: object = None, lte: object = None
     ) -> Self:
         """Bounds the first field that has no value yet, as `Select.range` does."""
-        return self._bounded(gt, ge, lt, le)
+        return self._bounded(gt, gte, lt, lte)
 
     def count(self) -> int:
         """Returns the number of rows in the groups."""

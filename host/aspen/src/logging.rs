@@ -14,10 +14,10 @@ use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use crate::cli::{Cli, Command, LogFormat};
 use crate::failure::Failure;
 
-/// The default log filter for libraries. openraft reports routine events as errors, such as an
-/// unreachable peer or a request to a stopping replica, and iroh reports its socket closing at
-/// exit. Aspen logs the events that matter itself.
-const LIBRARY_LOG: &str = "error,openraft=off,iroh::socket=off";
+/// Modules that are silent unless the filter names their crate. openraft reports routine events as
+/// errors, such as an unreachable peer or a request to a stopping replica, and iroh reports its
+/// socket closing at exit. Aspen logs the events that matter itself.
+const SILENT_MODULES: [&str; 2] = ["openraft", "iroh::socket"];
 
 /// The lines that a server buffers while standard error is blocked: a few megabytes.
 const BUFFERED_LINES_MAX: usize = 16_384;
@@ -32,8 +32,8 @@ impl Log {
         let wanted = cli.log.clone().or_else(|| std::env::var("RUST_LOG").ok());
         let invalid =
             |error| Failure::usage(format!("--log or RUST_LOG is not a valid filter: {error}"));
-        let filter =
-            EnvFilter::try_new(wanted.unwrap_or_else(|| default_filter(cli))).map_err(invalid)?;
+        let filter = silence_libraries(&wanted.unwrap_or_else(|| default_filter(cli)));
+        let filter = EnvFilter::try_new(filter).map_err(invalid)?;
         let has_colors = std::io::stderr().is_terminal()
             && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
         let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(has_colors);
@@ -62,5 +62,25 @@ impl Log {
 /// Only a production node logs routine events. Functions' log lines could flood its log.
 fn default_filter(cli: &Cli) -> String {
     let level = if matches!(cli.command, Command::Node(_)) { "info" } else { "warn" };
-    format!("{LIBRARY_LOG},aspen={level},aspen::function=off")
+    format!("error,aspen={level},aspen::function=off")
+}
+
+fn silence_libraries(filter: &str) -> String {
+    let is_named = |module: &&str| module.split("::").next().is_some_and(|it| filter.contains(it));
+    let silent = SILENT_MODULES.into_iter().filter(|module| !is_named(module));
+    silent.fold(filter.into(), |filter, module| format!("{module}=off,{filter}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn library_is_silent_unless_the_filter_names_it() {
+        assert_eq!(silence_libraries("info"), "iroh::socket=off,openraft=off,info");
+        assert_eq!(silence_libraries("iroh=debug"), "openraft=off,iroh=debug");
+        for filter in ["", "warn,", "openraft::core=debug"] {
+            EnvFilter::try_new(silence_libraries(filter)).unwrap();
+        }
+    }
 }

@@ -133,6 +133,14 @@ pub fn bytes_json(bytes: &[u8]) -> Json {
 pub fn key_name(key: &Key) -> String {
     let row = || {
         let (table, rest) = layout::split(key.as_bytes())?;
+        let rest = match rest.strip_prefix(layout::COPIES.as_bytes()) {
+            Some(copy) => copy.splitn(2, |byte| *byte == b'/').nth(1)?,
+            None => rest,
+        };
+        if let Some(index) = rest.strip_prefix(layout::INDEXES.as_bytes()) {
+            let name = index.split(|byte| *byte == b'/').next()?;
+            return Some(format!("{table} (an entry of the index {})", escape(name)));
+        }
         let rest = rest.strip_prefix(layout::ROWS.as_bytes())?;
         let open = rest.iter().position(|byte| *byte == b'{')?;
         let close = rest.iter().position(|byte| *byte == b'}')?;
@@ -178,6 +186,9 @@ mod tests {
         assert_eq!(name(&values), "stock (-12, tea, 0, -256, 18446744073709551615)");
         assert!(name(&["a".into(), "b\0c".into()]).starts_with("@table/stock/row/{a}"));
         assert!(name(&["a".into(), true.into()]).starts_with("@table/stock/row/{a}"));
+        let name = |key: &str| key_name(&Key::new(key).unwrap());
+        assert_eq!(name("@table/item/copy/{0003}/row/{a}"), "item (a)");
+        assert_eq!(name("@table/item/index/by_name/1/{a}"), "item (an entry of the index by_name)");
     }
 
     #[test]

@@ -128,7 +128,7 @@ impl fmt::Display for ErrorReply {
                 f,
                 "changes up to {revision} are no longer retained on shard {shard}, whose history \
                  begins at {}: use a later time or start from a new scan; `aspen cluster \
-                 retention` sets how much is kept",
+                 retention` sets how much is kept, and a restored cluster starts a new history",
                 exact_time(*time)
             ),
             Self::Compacted { horizon: None, .. } => write!(

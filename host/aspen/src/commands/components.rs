@@ -134,6 +134,12 @@ pub struct Describe {
 /// Uploads a component.
 pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     let Upload { file, name, plan, compatibility, signature, json } = options;
+    if file.is_dir() {
+        let file = file.display();
+        return Err(Failure::usage(format!(
+            "{file} is a directory; upload the .wasm file that `aspen build {file}` writes"
+        )));
+    }
     let bytes = read_file(file)?;
     // The nodes also validate the component, but checking here avoids uploading an invalid one.
     let manifest =
@@ -152,8 +158,9 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     signature.send(client, name, manifest.component).await?;
     let progress = SchemaProgress::new(*json);
     let sent = |UploadProgress { sent, total, .. }| {
-        progress.show(format!("{} of {} uploaded", size(sent), size(total)));
+        progress.show(format!("uploading and compiling: {} of {} sent", size(sent), size(total)));
     };
+    progress.show("uploading and compiling".into());
     let size = bytes.len();
     let hash = progress
         .run(REPEAT, async |show| functions.observed(show).upload_with(name, bytes, sent).await)

@@ -3,7 +3,8 @@
 //! Guarantees that the plan is printed before anything changes, except in JSON output, and that an
 //! interrupted command says how to resume.
 
-use std::time::{Duration, Instant};
+use std::convert::Infallible;
+use std::time::Duration;
 
 use aspen_client::tables::{Job, JobPhase, SchemaChange, SchemaEvent, SchemaObserver};
 use aspen_client::{Error, Functions, Manifest};
@@ -27,8 +28,8 @@ pub struct SchemaProgress {
     as_json: bool,
     bar: ProgressBar,
     plan: Mutex<Vec<Json>>,
-    /// The job that the command follows, and when its progress was last logged.
-    job: Mutex<Option<(u64, Instant)>>,
+    /// The job that the command follows.
+    job: Mutex<Option<u64>>,
 }
 
 impl SchemaProgress {
@@ -48,10 +49,15 @@ impl SchemaProgress {
         work: impl AsyncFnOnce(&SchemaObserver<'_>) -> Result<T, Error>,
     ) -> Result<T, Failure> {
         let observer = |event: SchemaEvent<'_>| self.observe(event);
-        let done =
-            interruptible(Box::pin(work(&observer)), &format!("interrupted; {remedy}")).await;
+        let work = async {
+            tokio_real::select! {
+                done = Box::pin(work(&observer)) => done,
+                never = self.log_progress() => match never {},
+            }
+        };
+        let done = interruptible(work, &format!("interrupted; {remedy}")).await;
         self.bar.finish_and_clear();
-        if let (Err(_), Some((id, _))) = (&done, *self.job.lock()) {
+        if let (Err(_), Some(id)) = (&done, *self.job.lock()) {
             eprintln!(
                 "aspen: job {id} continues in the cluster; follow it with `aspen table jobs {id}`, \
                  or stop it with `aspen table cancel {id}`"
@@ -74,6 +80,17 @@ impl SchemaProgress {
         emit(self.as_json, text, &json)
     }
 
+    /// Without a terminal, as in a deployment pipeline, the progress line is hidden. Logs it instead.
+    async fn log_progress(&self) -> Infallible {
+        loop {
+            tokio_real::time::sleep(LOG_INTERVAL).await;
+            let line = self.bar.message();
+            if self.bar.is_hidden() && !line.is_empty() {
+                eprintln!("{line}");
+            }
+        }
+    }
+
     fn observe(&self, event: SchemaEvent<'_>) {
         match event {
             SchemaEvent::Planned { table, change } => {
@@ -84,16 +101,8 @@ impl SchemaProgress {
                 }
             }
             SchemaEvent::Job(job) => {
-                let line = job_text(job);
-                let mut seen = self.job.lock();
-                let (id, logged) = seen.get_or_insert((job.id, Instant::now()));
-                *id = job.id;
-                // Without a terminal, as in a deployment pipeline, the progress line is hidden.
-                if self.bar.is_hidden() && logged.elapsed() > LOG_INTERVAL {
-                    *logged = Instant::now();
-                    eprintln!("{line}");
-                }
-                self.show(line);
+                *self.job.lock() = Some(job.id);
+                self.show(job_text(job));
             }
             SchemaEvent::Checked { table, keys } => {
                 self.show(format!("table {table}: {keys} keys checked"));

@@ -35,7 +35,13 @@ export * from './types.js';
 function read(ticket) {
   // A directory name can also start with `aspen1`.
   if (ticket.trimStart().startsWith('aspen1') && !existsSync(ticket)) return ticket;
-  return readFileSync(statSync(ticket).isDirectory() ? join(ticket, 'ticket') : ticket, 'utf8');
+  try {
+    return readFileSync(statSync(ticket).isDirectory() ? join(ticket, 'ticket') : ticket, 'utf8');
+  } catch (error) {
+    const hint = "; expected a ticket, a ticket file or a node's data directory";
+    if (error instanceof Error) error.message += hint;
+    throw error;
+  }
 }
 
 /**

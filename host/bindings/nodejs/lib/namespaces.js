@@ -74,7 +74,10 @@ export class Functions {
     const matches = (/** @type {Signature} */ it) => it.name === name || camel(it.name) === name;
     if (!this.#signatures.get(component)?.some(matches)) await this.describe(component, { signal });
     const signature = this.#signatures.get(component)?.find(matches);
-    if (signature === undefined) throw new NotFound(`${component} has no function ${name}`);
+    if (signature === undefined) {
+      const names = this.#signatures.get(component)?.map((it) => camel(it.name));
+      throw new NotFound(`${component} has no function ${name}; available: ${names?.join(', ')}`);
+    }
     const encoded = encodeArguments(signature, args);
     try {
       return await send({ ...target, function: signature.name, args: encoded }, signature);

@@ -168,6 +168,10 @@ class Arguments(unittest.TestCase):
             aspen.connect("aspen1").close()
             aspen.connect(Path("aspen1"), timeout=timedelta(minutes=1)).close()
 
+    def test_address_is_not_a_ticket(self) -> None:
+        with self.assertRaisesRegex(FileNotFoundError, "expected a ticket.*127.0.0.1:4001"):
+            aspen.connect("127.0.0.1:4001")
+
     def test_watch_has_a_token_before_its_first_change(self) -> None:
         with self.client.watch("initial/") as watch:
             token = watch.token

@@ -100,6 +100,8 @@ class Tables(unittest.TestCase):
             next(table.scan(from_=1))
         with self.assertRaises(errors.NotFound):
             self.client.table("missing").get(1)
+        with self.assertRaisesRegex(TypeError, "list of names"):
+            table.select(columns="id")
 
     def test_async_client_reads_and_resumes_a_watch(self) -> None:
         async def main() -> None:

@@ -135,8 +135,9 @@ impl Tables<'_> {
         for field in changes.iter().filter_map(Change::discarded).filter(|_| !allow.data_loss) {
             let used = list(aliases(&|schema| field.position_in(&schema.fields).is_some()));
             objections.push(format!(
-                "the migration would discard values of {table}.{}{}; declare the field and all of \
-                 its parts in both row types, or confirm with the allow-data-loss option",
+                "the migration would discard values of {table}.{}{}; if the new rows replace it \
+                 or do not need it, confirm with the allow-data-loss option; otherwise declare the \
+                 field and all of its parts in both row types",
                 field.name,
                 used.map(|used| format!(", which is also used by {used}")).unwrap_or_default()
             ));

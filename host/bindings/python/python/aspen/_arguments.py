@@ -173,7 +173,12 @@ def ticket(value: StrPath) -> str:
     if isinstance(value, str) and value.lstrip().startswith("aspen1") and not os.path.exists(value):
         return value
     path = Path(value)
-    return (path / "ticket" if path.is_dir() else path).read_text()
+    path = path / "ticket" if path.is_dir() else path
+    try:
+        return path.read_text()
+    except FileNotFoundError as error:
+        reason = "expected a ticket, a ticket file or a node's data directory, but cannot find"
+        raise FileNotFoundError(error.errno, reason, str(path)) from None
 
 
 def check_ran(work: object, result: object) -> None:

@@ -56,6 +56,8 @@ class AsyncTable(Generic[R]):
 
         ``columns`` names the fields to include; by default, all are included.
         """
+        if isinstance(columns, str):
+            raise TypeError(f"columns must be a list of names, such as [{columns!r}]")
         selection, read_at = _arguments.selection(index, conditions), _arguments.read_at(at)
         return Selection(await self._inner.select(selection, columns, read_at, self._loop))
 

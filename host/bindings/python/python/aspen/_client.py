@@ -351,7 +351,8 @@ class Functions:
             found = self._inner.describe(component, self._loop)
             known = self._signatures[component] = {wit: signature for wit, _, signature in found}
         if name not in known:
-            raise NotFound(f"{component} has no function {function}")
+            names = ", ".join(sorted(known)).replace("-", "_")
+            raise NotFound(f"{component} has no function {function}; available: {names}")
         try:
             return method((component, known[name], key, args), *options, self._loop)
         except (InvalidArgument, NotFound):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
@@ -26,6 +27,10 @@ class Selection:
         ms = self._inner.time_ms()
         epoch = datetime(1970, 1, 1, tzinfo=timezone.utc)
         return None if ms is None else epoch + timedelta(milliseconds=ms)
+
+    def to_pandas(self, **options: Any) -> Any:
+        """Returns a pandas ``DataFrame``. Requires pyarrow, whose ``to_pandas`` gets ``options``."""
+        return importlib.import_module("pyarrow").table(self).to_pandas(**options)
 
     def __arrow_c_schema__(self) -> object:
         return self._inner.schema()

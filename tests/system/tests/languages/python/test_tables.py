@@ -152,9 +152,9 @@ class TableTest(unittest.TestCase):
         self.evaluate("bookings.update(Booking('f', 2, 20, '7A'))")
         for selection, expected in {
             "bookings.scan('f', 3)": [3],
-            "bookings.scan('f').range(gt=0, le=2)": [1, 2],
-            "bookings.scan('f').range(ge=1).range(lt=3).reverse()": [2, 1],
-            "by_price('f').range(ge=50)": [6, 5],
+            "bookings.scan('f').range(gt=0, lte=2)": [1, 2],
+            "bookings.scan('f').range(gte=1).range(lt=3).reverse()": [2, 1],
+            "by_price('f').range(gte=50)": [6, 5],
             "reversed(by_seat('f', None))": [6, 5, 4, 3, 1, 0],
             "(lambda same: [same.reverse().first(), same.first()])(by_price('f'))": [0, 6],
         }.items():
@@ -219,7 +219,7 @@ class TableTest(unittest.TestCase):
         for code, message in {
             "bookings.insert(BookingV1('f', 1, 0))": "row must be Booking",
             "bookings.remove(BookingV1('f', 1, 0))": "row must be Booking",
-            "by_price('f').range(gt=1, ge=1)": "one lower",
+            "by_price('f').range(gt=1, gte=1)": "one lower",
             "by_price('f').range(lt=1).range(lt=2)": "one upper",
             "origins('web').sum()": "is a count",
         }.items():
