@@ -80,7 +80,7 @@ impl SchemaProgress {
         emit(self.as_json, text, &json)
     }
 
-    /// Without a terminal, as in a deployment pipeline, the progress line is hidden. Logs it instead.
+    /// Logs the progress line if it is hidden, as it is in a deployment pipeline.
     async fn log_progress(&self) -> Infallible {
         loop {
             tokio_real::time::sleep(LOG_INTERVAL).await;

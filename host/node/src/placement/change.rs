@@ -90,8 +90,8 @@ async fn check_connectivity(
     };
     let reason = format!(
         "this node ({}) and {} cannot reach each other: check --listen, --advertise and \
-         firewalls; nodes behind different NATs need a forwarded port or --relay, and a mix of IPv4 \
-         and IPv6 needs wildcard --listen addresses",
+         firewalls; nodes behind different NATs need a forwarded port or --relay, and a mix of \
+         IPv4 and IPv6 needs wildcard --listen addresses",
         joining.addr,
         isolated.join(", ")
     );
