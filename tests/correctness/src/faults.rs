@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use aspen_client::NodeStatus;
 use aspen_tests::history::Choices;
+use aspen_tests::tables::{INDEXES, ITEM, component, schema};
 use clap::ValueEnum;
 use rustix::process::Signal;
 
@@ -45,6 +46,8 @@ pub enum Fault {
     Replace,
     /// The shard count changes while nodes are killed, and changes back during a partition
     Reshard,
+    /// The table migrates to a new version while nodes are killed, and again during a partition
+    Migrate,
     /// Kills during a ring partition, with two wrong clocks
     Combined,
 }
@@ -68,6 +71,7 @@ impl Fault {
             FullDisk => "replicas halted for lack of space",
             Remove | Replace => "replicas copied to new nodes",
             Reshard => "reshards completed",
+            Migrate => "migrations completed",
         }
     }
 }
@@ -115,6 +119,11 @@ impl Injection<'_> {
                 let other = [1, 2, 3, 5, 6][self.choices.below(5) as usize];
                 self.reshard(other, |it| it.kill(some))?;
                 self.reshard(SHARDS, |it| Ok(it.partition(Isolate, Self::hold)?.0))?;
+                Ok(2)
+            }
+            Migrate => {
+                self.migrate(|it| it.kill(some))?;
+                self.migrate(|it| Ok(it.partition(Isolate, Self::hold)?.0))?;
                 Ok(2)
             }
             Combined => {
@@ -219,6 +228,41 @@ impl Injection<'_> {
         self.cluster.nodes[host].disk.resize(DISK_MEGABYTES);
         self.cluster.processes.restart(host)?;
         Ok(halted)
+    }
+
+    /// Starts a migration, injects a fault while its job runs, and waits for its end.
+    fn migrate(&mut self, fault: impl FnOnce(&mut Self) -> Result<u64>) -> Result<()> {
+        let Connection { client, runtime } = self.operator;
+        let current = || Ok(runtime.block_on(client.tables().describe(ITEM))?.version);
+        let version = eventually("the table's version", current)? + 1;
+        let running_job = async || -> Result<_> {
+            Ok(client.tables().jobs().await?.into_iter().find(|job| job.is_running()))
+        };
+        // The cluster finishes the job without the client that started it.
+        let start = async || -> Result<()> {
+            let upload = client.functions().upload(ITEM, component(&schema(version, &INDEXES)));
+            let is_running = async {
+                while running_job().await?.is_none() {}
+                Ok(())
+            };
+            tokio::select! {
+                started = is_running => started,
+                ended = Box::pin(upload) => Err(format!("no job was seen: {ended:?}").into()),
+            }
+        };
+        eventually("the migration to start", || runtime.block_on(start()))?;
+        std::thread::sleep(Duration::from_millis(self.choices.below(1_000)));
+        if fault(self)? == 0 {
+            return Err("the fault during the migration had no effect".into());
+        }
+        eventually("the migration to end", || {
+            self.cluster.health(self.operator)?;
+            match runtime.block_on(running_job())? {
+                Some(job) => Err(format!("{job:?}").into()),
+                None if current()? == version => Ok(()),
+                None => Err(format!("the table does not have version {version}").into()),
+            }
+        })
     }
 
     /// Starts a reshard, injects a fault at a random point of it, and waits for its end.

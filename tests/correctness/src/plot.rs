@@ -24,7 +24,7 @@ const BANDS: [(&str, RGBColor); 7] = [
     ("partition", RGBColor(153, 221, 255)),
     ("clock", RGBColor(68, 187, 153)),
     ("full disk", RGBColor(255, 170, 187)),
-    ("membership", RGBColor(170, 170, 0)),
+    ("operations", RGBColor(170, 170, 0)),
     ("combined", RGBColor(187, 187, 187)),
 ];
 const BAND_OPACITY: f64 = 0.55;
@@ -89,7 +89,7 @@ fn band(fault: Fault) -> usize {
         Isolate | Split | OneWay | Bridge | Ring => 2,
         Clock => 3,
         FullDisk => 4,
-        Remove | Replace | Reshard => 5,
+        Remove | Replace | Reshard | Migrate => 5,
         Combined => 6,
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, Error, ErrorKind, Refusal};
+use aspen_client::{Client, Error, ErrorKind, GuestFault, Refusal};
 use aspen_tests::history::Choices;
 use tokio::time::sleep;
 
@@ -140,6 +140,7 @@ impl Worker<'_> {
             Err(error) if error.kind() == OutcomeUnknown => Status::Unknown,
             Err(error) if matches!(error.kind(), Conflict | Unavailable) => Status::Failed,
             Err(error) if matches!(error.refusal(), Some(Refusal::DiskFull)) => Status::Failed,
+            Err(error) if error.fault() == Some(&GuestFault::SchemaChanging) => Status::Failed,
             // A snapshot scan cannot continue after its leader has changed.
             Err(error) if matches!(error.reply(), Some(aspen_client::ErrorReply::ViewLost)) => {
                 Status::Failed

@@ -38,8 +38,9 @@ pub const ALL: [Workload; 6] = [
     },
     Workload {
         name: "calls",
-        description: "A function transfers money across shards. Every snapshot must have the same \
-            total, and each final balance must equal the sum of its transfers.",
+        description: "Six workers contend for ten accounts, with a function that transfers money \
+            across shards. Every snapshot must have the same total, and each final balance must \
+            equal the sum of its transfers.",
         run: |site| Box::pin(bank::run(site)),
     },
     Workload {

@@ -9,6 +9,8 @@ use crate::check::{Check, Result};
 use crate::site::{Site, Worker};
 
 const ACCOUNTS: usize = 10;
+/// Pairs of workers. Six concurrent transfers cannot avoid each other on ten accounts.
+const PAIRS: usize = 3;
 /// Large enough that no transfer is refused.
 const CENTS: u64 = 1 << 40;
 
@@ -47,7 +49,7 @@ pub async fn run(site: &Site<'_>) -> Result<Vec<Check>> {
         }
         Ok(())
     };
-    try_join(try_join_all(site.pair().map(transfer)), audit).await?;
+    try_join(try_join_all((0..PAIRS).flat_map(|_| site.pair()).map(transfer)), audit).await?;
     let (found, ledger) = (balances(&auditor).await?, ledger.into_inner());
     if found != ledger {
         return Err(format!("the balances are {found:?}, but the ledger has {ledger:?}").into());
