@@ -32,7 +32,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The version and the checksum of each released set, oldest first. Never edit an entry.
-const RELEASED: &[(&str, u64)] = &[];
+const RELEASED: &[(&str, u64)] = &[("0.1.0", 0xbed1_0a8c_a110_4da5)];
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
