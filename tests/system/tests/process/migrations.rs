@@ -62,7 +62,7 @@ fn process_doctor_reports_a_failed_migration_until_it_is_dismissed() {
     let mut next = schema(2, &[]);
     next.fields[4] = Field::new("level", Type::U8);
     let line = upload(&node, &next);
-    node.fails(&format!("{line} --plan"), 1, "item.price; declare the field");
+    node.fails(&format!("{line} --plan"), 1, "item.price; if the new rows replace it");
     node.fails(&line, 1, "--allow-data-loss");
     node.fails(&format!("{line} --allow-data-loss"), 1, "expected u8, found 300");
     let (code, output, _) = node.run(&["cluster", "doctor"]);
