@@ -101,7 +101,7 @@ class Tables(unittest.TestCase):
         with self.assertRaises(errors.NotFound):
             self.client.table("missing").get(1)
         with self.assertRaisesRegex(TypeError, "list of names"):
-            table.select(columns="id")
+            self.client.table("missing").select(columns="id")
 
     def test_async_client_reads_and_resumes_a_watch(self) -> None:
         async def main() -> None:
