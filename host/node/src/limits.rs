@@ -380,6 +380,12 @@ pub const CATCH_UP_WRITE_RATIO: f64 = 2.0 / 3.0;
 /// The period over which a leader limits the writes while a learner catches up.
 pub const CATCH_UP_PERIOD: Duration = Duration::from_millis(200);
 
+/// The shortest time over which the rates of the clients and of a learner are compared.
+pub const CATCH_UP_SAMPLE_MIN: Duration = Duration::from_secs(1);
+
+/// A batch above a throttle's limit delays later writes by at most this many periods.
+pub const THROTTLE_DEBT_PERIODS_MAX: u64 = 10;
+
 /// The share of their former rate that clients keep, however slow a learner is.
 pub const CATCH_UP_SHARE_MIN: f64 = 1.0 / 3.0;
 

@@ -13,8 +13,8 @@ use aspen_core::ids::NodeId;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{
-    CATCH_UP_PERIOD, CATCH_UP_SHARE_MIN, CATCH_UP_STALL_MAX, CATCH_UP_WRITE_RATIO,
-    CAUGHT_UP_LAG_MAX,
+    CATCH_UP_PERIOD, CATCH_UP_SAMPLE_MIN, CATCH_UP_SHARE_MIN, CATCH_UP_STALL_MAX,
+    CATCH_UP_WRITE_RATIO, CAUGHT_UP_LAG_MAX,
 };
 use crate::replica::{Progress, Replica};
 
@@ -24,26 +24,27 @@ pub async fn await_learner(replica: &Replica, learner: NodeId, is_wanted: impl F
     let throttle = &replica.learner_throttle;
     let mut advanced = Instant::now();
     let mut admitted = throttle.admitted();
-    // The writes per period when the clients were last not slowed.
+    // The most writes per period that the clients have made while they were not slowed.
     let mut full_rate = 0.0;
     let mut share = 1.0;
     while is_wanted()
         && advanced.elapsed() < CATCH_UP_STALL_MAX
         && replica.responsive_members().contains(&learner)
     {
-        let is_slowed = share < 1.0 && !is_injected(Bug::OutrunLearner);
+        // If the entries are not from clients, slowing those would not help.
+        let is_slowed = share < 1.0 && full_rate >= 1.0 && !is_injected(Bug::OutrunLearner);
         let writes = if is_slowed { f64::ceil(full_rate * share) as u64 } else { u64::MAX };
-        throttle.renew(writes.max(1), 2 * CATCH_UP_PERIOD);
+        throttle.renew(writes, 2 * CATCH_UP_PERIOD);
         sleep(CATCH_UP_PERIOD).await;
         let now = replica.progress(learner);
         // The margin lasts until the next step promotes the learner.
         let Some(now) = now.filter(|it| it.lag() > CAUGHT_UP_LAG_MAX / 2) else { return };
-        if now.matched <= before.matched {
+        if now.matched <= before.matched || advanced.elapsed() < CATCH_UP_SAMPLE_MIN {
             continue;
         }
         if !is_slowed {
             let periods = advanced.elapsed().div_duration_f64(CATCH_UP_PERIOD);
-            full_rate = (throttle.admitted() - admitted) as f64 / periods;
+            full_rate = f64::max(full_rate, (throttle.admitted() - admitted) as f64 / periods);
         }
         let next = next_share(share, before, now);
         if next == CATCH_UP_SHARE_MIN && share > next {
@@ -63,7 +64,8 @@ pub async fn await_learner(replica: &Replica, learner: NodeId, is_wanted: impl F
 /// Returns the share of their full rate at which clients may write, given its effect so far.
 fn next_share(share: f64, before: Progress, now: Progress) -> f64 {
     let received = (now.matched - before.matched) as f64;
-    let written = now.last.saturating_sub(before.last).max(1) as f64;
+    // Without writes, the quotient is infinite.
+    let written = now.last.saturating_sub(before.last) as f64;
     (share * CATCH_UP_WRITE_RATIO * received / written).clamp(CATCH_UP_SHARE_MIN, 1.0)
 }
 
@@ -80,5 +82,6 @@ mod tests {
         };
         assert_eq!([0, 600, 900, 9_000].map(|it| percent(1.0, it, 900)), [100, 100, 67, 33]);
         assert_eq!([0, 400, 600].map(|it| percent(0.5, it, 900)), [100, 75, 50]);
+        assert_eq!(percent(1.0, 0, 1), 100);
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use aspen_core::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::POLL_INTERVAL;
+use crate::limits::{POLL_INTERVAL, THROTTLE_DEBT_PERIODS_MAX};
 
 /// A limit on one replica's writes.
 #[derive(Default)]
@@ -29,7 +29,8 @@ impl WriteThrottle {
     /// Like [`Self::limit`], but deducts the writes by which the current limit was exceeded.
     pub fn renew(&self, writes: u64, time: Duration) {
         let mut limit = self.limit.lock();
-        let overdrawn = limit.map_or(0, |(left, _)| left.min(0));
+        let least = 0i64.saturating_sub_unsigned(writes.saturating_mul(THROTTLE_DEBT_PERIODS_MAX));
+        let overdrawn = limit.map_or(0, |(left, _)| left.clamp(least, 0));
         *limit = Some((overdrawn.saturating_add_unsigned(writes), Instant::now() + time));
     }
 
@@ -85,6 +86,13 @@ mod tests {
         assert_eq!([2, 5, 1].map(is_admitted), [true, true, false]);
         throttle.renew(4, hour);
         assert_eq!((is_admitted(1), throttle.admitted()), (false, 7));
+        throttle.renew(1, hour);
+        assert!(is_admitted(1_000));
+        let is_paid = |_: &u64| {
+            throttle.renew(1, hour);
+            is_admitted(1)
+        };
+        assert_eq!((0..1_000).find(is_paid), Some(THROTTLE_DEBT_PERIODS_MAX));
         throttle.limit(1, hour);
         assert_eq!([1, 1].map(is_admitted), [true, false]);
         assert!(throttle.is_reached());
