@@ -231,7 +231,10 @@ impl Error {
     }
 
     pub(crate) fn function_fault(fault: GuestFault, fuel: Fuel, log: Vec<String>) -> Self {
-        let message = format!("the function failed: {}", fault.explained(&log));
+        let mut message = format!("the function failed: {}", fault.explained(&log));
+        if fault == GuestFault::OutOfFuel {
+            message += "; do less work per call, or raise the limit with `aspen function limit`";
+        }
         Self::detailed(ErrorKind::FunctionFault, message, Detail::Fault(fuel, fault, log))
     }
 

@@ -89,7 +89,15 @@ impl Tables<'_> {
         shard: ShardId,
         at: ReadAt,
     ) -> Result<Descriptor, Error> {
-        live(name, self.stored(name, shard, at).await?.table)
+        if let Some(table) = self.stored(name, shard, at).await?.table.filter(Descriptor::is_live) {
+            return Ok(table);
+        }
+        let others = Box::pin(self.list()).await.unwrap_or_default();
+        if others.is_empty() || others.iter().any(|it| it.name == name) {
+            return Err(not_found(name));
+        }
+        let others = available(others.iter().map(|it| &*it.name));
+        Err(Error::new(ErrorKind::NotFound, format!("table {name} does not exist{others}")))
     }
 
     pub(super) async fn stored(
@@ -211,6 +219,14 @@ pub(super) fn key_of(name: &str, shard: ShardId) -> Result<Key, Error> {
 
 pub(super) fn live(name: &str, table: Option<Descriptor>) -> Result<Descriptor, Error> {
     table.filter(Descriptor::is_live).ok_or_else(|| not_found(name))
+}
+
+/// Returns an error suffix that lists the names that exist.
+pub(super) fn available<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    match names.collect::<Vec<_>>().as_slice() {
+        [] => "; none are defined".into(),
+        names => format!("; available: {}", names.join(", ")),
+    }
 }
 
 pub(super) fn not_found(name: &str) -> Error {

@@ -23,7 +23,7 @@ use aspen_tables::write;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 
-use super::catalog::{PRIMARY, not_found};
+use super::catalog::{PRIMARY, available, not_found};
 use super::tag_order::TagOrder;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
@@ -203,7 +203,11 @@ pub(super) struct Resolved {
 
 impl Resolved {
     pub fn new(table: &Descriptor, query: &Query, is_aggregate: bool) -> Result<Self, Error> {
-        let index = query.index.as_ref().map(|name| table.index(name)).transpose()?;
+        let index = query.index.as_ref().map(|name| table.index(name)).transpose();
+        let index = index.map_err(|error| {
+            let others = available(table.indexes.iter().map(|it| &*it.index.name));
+            Error::precondition(format!("{error}{others}"))
+        })?;
         if index.is_some_and(|it| it.index.is_aggregate()) != is_aggregate {
             return Err(Error::invalid("counts and sums have totals; other indexes have rows"));
         }

@@ -71,5 +71,5 @@ fn process_call_scans_10000_rows_of_ten_fields_with_the_default_fuel() {
     assert_eq!(node.ok(&["call", "forms", "total", TEAM]).trim(), "1000.00");
     node.ok(&["function", "limit", "forms", "--fuel", "1_000_000"]);
     let (_, _, errors) = run(&node.dir, &["call", "forms", "total", TEAM]);
-    assert!(errors.contains("out of fuel"), "{errors}");
+    assert!(errors.contains("out of fuel") && errors.contains("function limit"), "{errors}");
 }
