@@ -8,7 +8,7 @@ import express from 'express';
 /** How long a customer has to check out, in milliseconds. */
 const HOLD_MS = Number(process.env.HOLD_MS ?? 60_000);
 
-const client = await aspen.connect(process.env.ASPEN_CONNECT);
+const client = await aspen.connect();
 /** @type {aspen.Component<Shop> & aspen.Methods<Shop>} */
 const shop = client.component('shop');
 /** @import { Shop } from './shop.js' */

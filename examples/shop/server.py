@@ -20,7 +20,7 @@ HOLD_MS = int(os.environ.get("HOLD_MS", 60_000))
 
 @asynccontextmanager
 async def connected(app: FastAPI) -> AsyncIterator[None]:
-    async with await aspen.connect_async(os.environ.get("ASPEN_CONNECT", ".aspen")) as client:
+    async with await aspen.connect_async() as client:
         app.state.client = client
         yield
 

@@ -44,16 +44,19 @@ function read(ticket) {
   }
 }
 
+const defaultTicket = () => process.env.ASPEN_CONNECT || '.aspen';
+
 /**
  * Connects to a cluster.
  *
  * @param {string | URL} [ticket] A ticket string, a ticket file, or a node's data directory.
+ *   The default is the environment variable `ASPEN_CONNECT`, or else `.aspen`.
  * @param {Abortable & { timeoutMs?: number }} [options] `timeoutMs` limits each operation,
  *   including retries; the default is 30,000.
  * @param {[]} extra
  * @returns {Promise<Client>}
  */
-export async function connect(ticket = '.aspen', options = {}, ...extra) {
+export async function connect(ticket = defaultTicket(), options = {}, ...extra) {
   const { timeoutMs, signal } = checkOptions('connect', options, ['timeoutMs', 'signal'], extra);
   const text = read(pathOf(ticket, 'ticket'));
   return new Client(await run(signal, (abort) => native.connect(text, timeoutMs, abort)));

@@ -673,7 +673,7 @@ test('a dry run reports reads and writes', async () => {
 test('a worker thread can create its own client', async () => {
   const text = `
     import('aspen')
-      .then(({ connect }) => connect(process.env.ASPEN_CONNECT))
+      .then(({ connect }) => connect())
       .then((client) => client.put('worker', '1'));`;
   const worker = new Worker(text, { eval: true });
   assert.equal(await new Promise((done) => worker.once('error', done).once('exit', done)), 0);

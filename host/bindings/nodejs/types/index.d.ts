@@ -2,6 +2,7 @@
  * Connects to a cluster.
  *
  * @param {string | URL} [ticket] A ticket string, a ticket file, or a node's data directory.
+ *   The default is the environment variable `ASPEN_CONNECT`, or else `.aspen`.
  * @param {Abortable & { timeoutMs?: number }} [options] `timeoutMs` limits each operation,
  *   including retries; the default is 30,000.
  * @param {[]} extra

@@ -128,6 +128,8 @@ class Arguments(unittest.TestCase):
             (TypeError, "expected a Record", lambda: client.transaction().expect("wrong", True)),
             (TypeError, "start: expected", lambda: client.watch("wrong", start=1.5)),
             (TypeError, "at: expected", lambda: client.get("wrong", at=7)),
+            (ValueError, "at: .* time zone", lambda: client.get("wrong", at=datetime.now())),
+            (TypeError, "pass name by position", lambda: client.component("bank").open(name="a")),
             (TypeError, "keys: expected", lambda: client.get_many("wrong")),
             (TypeError, "token: expected", lambda: client.resume_scan_page(None)),
             (TypeError, "timeout: expected", lambda: aspen.connect(TICKET, timeout=True)),
@@ -167,6 +169,10 @@ class Arguments(unittest.TestCase):
             Path("aspen1", "ticket").write_text(text)
             aspen.connect("aspen1").close()
             aspen.connect(Path("aspen1"), timeout=timedelta(minutes=1)).close()
+
+    def test_ticket_defaults_to_the_environment(self) -> None:
+        with aspen.connect() as client:
+            self.assertIsNone(client.get("absent"))
 
     def test_address_is_not_a_ticket(self) -> None:
         with self.assertRaisesRegex(FileNotFoundError, "expected a ticket.*127.0.0.1:4001"):

@@ -98,8 +98,10 @@ class Tables(unittest.TestCase):
             next(table.scan(-1, Range(gt=1, gte=1)))
         with self.assertRaisesRegex(TypeError, "preceding field"):
             next(table.scan(from_=1))
-        with self.assertRaises(errors.NotFound):
+        with self.assertRaisesRegex(errors.NotFound, "does not exist; available: .*class"):
             self.client.table("missing").get(1)
+        with self.assertRaisesRegex(errors.FailedPrecondition, "no index gone; available: .*get"):
+            next(self.client.table("class").scan(index="gone"))
         with self.assertRaisesRegex(TypeError, "list of names"):
             self.client.table("missing").select(columns="id")
 

@@ -131,10 +131,11 @@ __all__ = [
 atexit.register(_aspen.shutdown)
 
 
-def connect(ticket: StrPath = ".aspen", *, timeout: Duration | None = None) -> Client:
+def connect(ticket: StrPath | None = None, *, timeout: Duration | None = None) -> Client:
     """Connects to a cluster.
 
     ``ticket`` is a ticket string, a ticket file, or the data directory of ``aspen dev`` or a node.
+    The default is the environment variable ``ASPEN_CONNECT``, or else ``.aspen``.
     ``timeout`` limits each operation, including retries; the default is 30 seconds.
     """
     timeout_ms = _arguments.optional_milliseconds("timeout", timeout)
@@ -142,7 +143,7 @@ def connect(ticket: StrPath = ".aspen", *, timeout: Duration | None = None) -> C
 
 
 async def connect_async(
-    ticket: StrPath = ".aspen", *, timeout: Duration | None = None
+    ticket: StrPath | None = None, *, timeout: Duration | None = None
 ) -> AsyncClient:
     """Like :func:`connect`, but returns an asyncio client."""
     loop = _aspen.EventLoop()

@@ -49,6 +49,8 @@ def optional_milliseconds(name: str, value: object) -> float | None:
 
 def timestamp(name: str, value: datetime) -> int:
     """Converts a ``datetime`` to Unix milliseconds."""
+    if value.utcoffset() is None:
+        raise ValueError(f"{name}: the datetime needs a time zone, such as timezone.utc")
     return natural(name, round(value.timestamp() * 1_000_000) // 1000)
 
 
@@ -167,8 +169,10 @@ def component(value: bytes | bytearray | memoryview | os.PathLike[str]) -> bytes
     return bytes(value)
 
 
-def ticket(value: StrPath) -> str:
+def ticket(value: StrPath | None) -> str:
     """Resolves a ticket string, a ticket file, or a directory that contains one."""
+    if value is None:
+        value = os.environ.get("ASPEN_CONNECT") or ".aspen"
     # A directory name can also start with `aspen1`.
     if isinstance(value, str) and value.lstrip().startswith("aspen1") and not os.path.exists(value):
         return value

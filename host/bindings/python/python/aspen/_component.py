@@ -54,5 +54,14 @@ class _Methods:
     def __getattr__(self, function: str) -> Callable[..., Any]:
         if function.startswith("_"):
             raise AttributeError(function)
-        # A trailing underscore escapes a keyword.
-        return partial(self._run, function.removesuffix("_"))
+
+        def method(*args: Any, **options: Any) -> Any:
+            if named := sorted(options.keys() - {"key", "cross_shard"}):
+                raise TypeError(
+                    f"{function}: pass {', '.join(named)} by position; only a client from "
+                    "`aspen function client-gen` accepts arguments by name"
+                )
+            # A trailing underscore escapes a keyword.
+            return self._run(function.removesuffix("_"), *args, **options)
+
+        return method
