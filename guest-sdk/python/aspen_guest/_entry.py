@@ -140,7 +140,11 @@ def _load() -> type:
     migration = Function(_MIGRATION)
     delattr(wit_world.WitWorld, migration.name)
     abc.update_abstractmethods(wit_world.WitWorld)
-    world = importlib.import_module("app").WitWorld()
+    try:
+        world = importlib.import_module("app").WitWorld()
+    except ModuleNotFoundError as error:
+        error.add_note("a function can import only pure Python packages from requirements.txt")
+        raise
     # Not imported here: its memory would cost fuel in apps without tables too.
     tables = sys.modules.get("aspen_guest.tables")
     if tables and (schemas := tables._schemas()):

@@ -37,7 +37,11 @@ impl Batcher {
     pub fn new(table: Arc<Descriptor>, names: &[String]) -> Result<Batcher, TableError> {
         let mut positions = vec![];
         for name in names {
-            let found = field(&table.fields, name)?.position_in(&table.fields);
+            let unknown = |error| {
+                let known = Vec::from_iter(table.fields.iter().map(|it| &*it.name));
+                Invalid.error(format!("{error}; the fields are {}", known.join(", ")))
+            };
+            let found = field(&table.fields, name).map_err(unknown)?.position_in(&table.fields);
             let new = found.filter(|at| !positions.contains(at));
             positions.push(new.ok_or_else(|| Invalid.error(format!("duplicate field {name}")))?);
         }

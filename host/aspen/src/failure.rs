@@ -8,6 +8,7 @@ use std::path::Path;
 use aspen_backup::BackupError;
 use aspen_client::{Error, ErrorKind, spell_options};
 use aspen_core::refusal::Refusal;
+use aspen_node::DirectoryError;
 use aspen_protocol::ErrorReply;
 use aspen_server::server::ServerError;
 use aspen_tables::TableError;
@@ -137,6 +138,9 @@ impl From<ServerError> for Failure {
         match error {
             ServerError::Join { source } => Failure::new(source.kind(), message),
             ServerError::Layout { .. } => Failure::usage(message),
+            ServerError::Directory { source: DirectoryError::InUse { .. } } => {
+                Failure::other(format!("{message}; another node needs a directory of its own"))
+            }
             _ => Failure::other(message),
         }
     }

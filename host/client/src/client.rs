@@ -168,7 +168,9 @@ impl Client {
         let link = Link::new(transport, nodes, options.timeout.min(TIMEOUT_MAX), attempt);
         early(&link);
         let info = link.discover().await.map_err(|error| match error.kind() {
-            ErrorKind::Unavailable => error.context("cannot reach the cluster"),
+            ErrorKind::Unavailable => error
+                .context("cannot reach the cluster")
+                .with_suffix("; check that its nodes are running, and that UDP reaches them"),
             _ => error,
         })?;
         info.placement.router().ok_or_else(Error::protocol)?;

@@ -253,6 +253,12 @@ impl Error {
         self
     }
 
+    /// Appends a hint to the message.
+    pub(crate) fn with_suffix(mut self, suffix: &str) -> Self {
+        self.0.message = format!("{self}{suffix}");
+        self
+    }
+
     /// Records that a node may have executed the request.
     pub(crate) fn after_ambiguous_attempt(mut self) -> Self {
         self.0.is_ambiguous = true;
@@ -352,6 +358,14 @@ macro_rules! invalid_arguments {
 }
 
 invalid_arguments!(BuildError, NameError, TicketError, TokenError, ValError);
+
+/// Returns an error suffix that lists the names that exist.
+pub(crate) fn available<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    match names.collect::<Vec<_>>().as_slice() {
+        [] => "; none are defined".into(),
+        names => format!("; available: {}", names.join(", ")),
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -158,7 +158,7 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     signature.send(client, name, manifest.component).await?;
     let progress = SchemaProgress::new(*json);
     let sent = |UploadProgress { sent, total, .. }| {
-        progress.show(format!("uploading and compiling: {} of {} sent", size(sent), size(total)));
+        progress.show(format!("uploading and compiling: {}% sent", sent * 100 / total.max(1)));
     };
     progress.show("uploading and compiling".into());
     let size = bytes.len();

@@ -94,12 +94,6 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     let spans_reshard = restore_point.spans_reshard();
     let differences = restore_point.differences().to_vec();
     let policy = restore_point.policy().clone();
-    if restore_point.components() > 0 && !json {
-        eprintln!(
-            "compiling {} components; large ones can take a minute each",
-            restore_point.components()
-        );
-    }
     if let Some(Ok(router)) = shards.map(ShardRouter::new) {
         for (prefix, limit) in restore_point.quotas() {
             if let Err(problem) = check_key_limit(prefix, limit.keys, &router) {
@@ -111,6 +105,10 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     // cluster cannot detect.
     let paused = *paused || !policy.roles.is_empty();
     let fill = async |node: &ShardedRaftNode| {
+        let components = restore_point.components();
+        if components > 0 && !json {
+            eprintln!("compiling {components} components; large ones can take a minute each");
+        }
         let hash = tokio_real::select! {
             biased;
             failure = wait_for_disk_failure(node) => return Err(failure),
@@ -206,7 +204,7 @@ pub async fn unpause(client: &Client, options: &Unpause) -> Result<(), Failure> 
     let consumers = client.admin().paused_consumers().await?;
     let mut left = vec![];
     if !had_timers && consumers.is_empty() {
-        eprintln!("aspen: nothing is paused");
+        eprintln!("aspen: nothing is paused: any timers and consumers are running");
     }
     for consumer in consumers {
         if print_missed(client, &consumer, options.json).await? && !options.skip {

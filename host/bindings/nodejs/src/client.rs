@@ -340,7 +340,7 @@ impl Client {
     ) -> Reply<'env, Functions> {
         let client = self.0.client();
         run(env, abort, async move {
-            let functions = client.functions().describe(&component).await?.functions;
+            let functions = client.functions().describe_or_list(&component).await?.functions;
             let texts = functions.iter().map(ToString::to_string).collect();
             let signatures = serde_json::to_string(&functions);
             let signatures =

@@ -242,7 +242,8 @@ impl Client {
     fn describe(&self, component: String, event_loop: Loop<'_, '_>) -> Reply {
         let client = self.0.get()?.client();
         run(event_loop, async move {
-            let functions = client.functions().describe(&component).await?.functions.into_iter();
+            let functions =
+                client.functions().describe_or_list(&component).await?.functions.into_iter();
             let functions = functions.map(|it| (it.name.clone(), it.to_string(), Signature(it)));
             Ok(plain(functions.collect::<Vec<_>>()))
         })

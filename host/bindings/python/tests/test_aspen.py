@@ -319,7 +319,8 @@ class Functions(unittest.TestCase):
             self.echo("panic")
         self.assertTrue(fault.exception.log)
         self.assertRaises(errors.NotFound, client.call, "bank", "rob", key="k")
-        self.assertRaises(errors.NotFound, client.call, "none", "open", key="k")
+        with self.assertRaisesRegex(errors.NotFound, "component none; available: .*bank"):
+            client.call("none", "open", key="k")
 
     def test_cross_shard_query_and_dry_run_reach_any_shard(self) -> None:
         client = self.client

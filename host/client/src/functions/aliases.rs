@@ -18,7 +18,7 @@ use futures::FutureExt;
 use tokio::time::{Instant, sleep};
 
 use crate::arguments::to_name;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, available};
 use crate::functions::calls::to_component;
 use crate::handles::Functions;
 use crate::tables::dependents::Deployment;
@@ -284,6 +284,17 @@ impl Functions<'_> {
         let manifest = self.client.send(ShardId::new(0), request).await?;
         self.client.routes().replace(component, &manifest);
         Ok(manifest)
+    }
+
+    /// Like [`Self::describe`], but a `NotFound` error lists the aliases if the client may see them.
+    pub async fn describe_or_list(self, component: &str) -> Result<Manifest, Error> {
+        match self.describe(component).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let Ok(known) = self.list().await else { return Err(error) };
+                Err(error.with_suffix(&available(known.iter().map(|it| it.name.as_str()))))
+            }
+            result => result,
+        }
     }
 }
 

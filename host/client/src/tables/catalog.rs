@@ -17,7 +17,7 @@ use aspen_tables::layout;
 use aspen_tables::schema::check_name;
 use futures::future::join_all;
 
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, available};
 use crate::handles::Tables;
 use crate::options::{ReadAt, ScanOptions};
 
@@ -219,14 +219,6 @@ pub(super) fn key_of(name: &str, shard: ShardId) -> Result<Key, Error> {
 
 pub(super) fn live(name: &str, table: Option<Descriptor>) -> Result<Descriptor, Error> {
     table.filter(Descriptor::is_live).ok_or_else(|| not_found(name))
-}
-
-/// Returns an error suffix that lists the names that exist.
-pub(super) fn available<'a>(names: impl Iterator<Item = &'a str>) -> String {
-    match names.collect::<Vec<_>>().as_slice() {
-        [] => "; none are defined".into(),
-        names => format!("; available: {}", names.join(", ")),
-    }
 }
 
 pub(super) fn not_found(name: &str) -> Error {

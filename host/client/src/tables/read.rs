@@ -23,10 +23,10 @@ use aspen_tables::write;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 
-use super::catalog::{PRIMARY, available, not_found};
+use super::catalog::{PRIMARY, not_found};
 use super::tag_order::TagOrder;
 use crate::client::Client;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, available};
 use crate::handles::Tables;
 use crate::options::{ReadAt, ScanOptions};
 use crate::watch::{Watch, WatchFrom, WatchOptions};

@@ -79,7 +79,7 @@ def selection_is_one_snapshot(client):
     assert last["id"].to_list() == [MANY - 8, MANY]
     batches = list(pyarrow.RecordBatchReader.from_stream(many.select()))
     assert len(batches) > 2 and max(batch.nbytes for batch in batches) < 2**21
-    fails(aspen.errors.InvalidArgument, "unknown field", lambda: many.select(columns=["nope"]))
+    fails(aspen.errors.InvalidArgument, "the fields are", lambda: many.select(columns=["nope"]))
     fails(aspen.errors.InvalidArgument, "expected u32", lambda: many.select("a"))
 
 

@@ -160,7 +160,7 @@ fn process_locked_and_uninitialized_directories_are_reported() {
     let dir = directory.path().join("node");
     let _server = Server::start(&["node", "--data", path(&dir), "--init"]);
     let second = Server::try_start(&["node", "--data", path(&dir)]).err().unwrap();
-    assert!(second.contains("is in use by"), "{second}");
+    assert!(second.contains("is in use by") && second.contains("of its own"), "{second}");
     let empty = directory.path().join("empty");
     let none = Server::try_start(&["node", "--data", path(&empty)]).err().unwrap();
     assert!(none.contains("does not contain an Aspen node; create one with"), "{none}");

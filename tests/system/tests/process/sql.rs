@@ -163,7 +163,7 @@ fn process_sql_is_exact_or_says_that_it_is_not() {
         ("select count(*) from t where at > unixepoch('2031-01-01')", "t.at is text"),
         ("select count(*) from t where at < '2030-1-2' or n = 1", "is compared as text"),
         ("select count(*) from t where at < '2030-02-30'", "is compared as text"),
-        ("select count(*) from t where id = '5'", "t.id is a number"),
+        ("select count(*) from t where id = 'five'", "t.id is a number"),
         ("select count(*) from t where price = 'abc'", "t.price is a number"),
         ("with c(a, b, c, d, e) as (select t.* from t) select max(b * 3) from c", "on decimals"),
         ("select max(n * 9223372036854775807) from t", "large integers"),
@@ -171,6 +171,10 @@ fn process_sql_is_exact_or_says_that_it_is_not() {
         reports(&node, sql, 0, warning);
     }
 
+    for condition in ["id = '5'", "id = substr(at, 3, 1)", "id in (select '3')", "id < '1'"] {
+        assert_eq!(rows(&node, &format!("select count(*) from t where {condition}")), "1");
+    }
+    reports(&node, "show tables", 2, "aspen table list");
     assert_eq!(rows(&node, "select floor(price), sqrt(16) from t where id = 0"), "10.0,4.0");
     reports(&node, "select extract(year from at) from t", 2, "SQLite has strftime(");
     reports(&node, "select n::int from t", 2, "SQLite has CAST(");
@@ -192,6 +196,17 @@ fn process_sql_is_exact_or_says_that_it_is_not() {
         "1"
     );
     reports(&node, &format!("select count(*) from t where id = {max}"), 0, "above 2^63-1");
+    for sql in [
+        format!("select count(*) from t where id in ('{max}', 2000)"),
+        format!("select count(*) from t where id > '{}'", max - 1),
+        "select count(*) - 1 from t a join t b using (id) where a.price > 1000".into(),
+    ] {
+        assert_eq!(reports(&node, &sql, 0, "smaller values with numbers"), "1", "{sql}");
+    }
+    // Output that has been printed is not repeated.
+    let late = "select hex(zeroblob(1 << 20)) union all select id from t where price > 1000";
+    let printed = reports(&node, late, 0, "the output had begun");
+    assert_eq!((printed.split(' ').count(), printed.contains(&max.to_string())), (3, true));
     assert_eq!(reports(&node, "select count(*) from t where x is null", 0, "t.x has NaN"), "1");
     reports(&node, "select sum(n) from t", 2, "exceeds 64 bits");
     reports(&node, "select sum(n), min(price) from t", 2, "exceeds 64 bits");

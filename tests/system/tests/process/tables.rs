@@ -198,6 +198,7 @@ fn process_key_commands_show_rows_and_write_them_only_if_forced() {
     node.fails("table check account", 1, "; run `aspen table check account --repair`");
     assert!(node.does("table check account --repair").ends_with("2 problems, 2 repaired"));
     assert_eq!(node.does("table scan account d Rome --index by_city"), ADA);
+    node.fails("table scan account Rome --index by_city", 0, "Rome is the directory");
     force("put @table/account/row/{e} x");
     node.fails("table check account --repair", 1, "remove the invalid rows");
     node.fails("table export account", 1, "is corrupt");

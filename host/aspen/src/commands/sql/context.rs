@@ -4,7 +4,7 @@
 //! when the statement is canceled, and that an error keeps its kind on its way through SQLite.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use aspen_client::Snapshot;
 use aspen_core::sync::Mutex;
@@ -30,13 +30,17 @@ pub struct Context {
     failure: Mutex<Option<Failure>>,
     warnings: Mutex<BTreeSet<String>>,
     rows: AtomicU64,
+    /// The tables and positions of the `u64` columns that have had a value above 2^63-1.
+    untyped: Mutex<BTreeSet<(String, usize)>>,
+    has_printed: AtomicBool,
 }
 
 impl Context {
     /// Must be called within the runtime.
     pub fn new(snapshot: Snapshot, running: watch::Receiver<()>) -> Context {
-        let (failure, warnings, rows) = Default::default();
-        Context { snapshot, runtime: Handle::current(), running, failure, warnings, rows }
+        let (failure, warnings, rows, untyped, has_printed) = Default::default();
+        let runtime = Handle::current();
+        Context { snapshot, runtime, running, failure, warnings, rows, untyped, has_printed }
     }
 
     /// Opens a private database, which spills to a temporary file. A cancellation interrupts it.
@@ -85,6 +89,26 @@ impl Context {
 
     pub fn take_warnings(&self) -> BTreeSet<String> {
         std::mem::take(&mut self.warnings.lock())
+    }
+
+    /// Returns the positions of a table's columns that must have no affinity.
+    pub fn untyped(&self, table: &str) -> Vec<usize> {
+        self.untyped.lock().iter().filter(|it| it.0 == table).map(|it| it.1).collect()
+    }
+
+    /// Removes a column's affinity for the next run of the statement. Returns false if there can be
+    /// no other run, because the output has begun.
+    pub fn remove_affinity(&self, table: &str, column: usize) -> bool {
+        !self.has_printed.load(Relaxed) && self.untyped.lock().insert((table.into(), column))
+    }
+
+    /// Returns the number of columns whose affinity has been removed.
+    pub fn untyped_count(&self) -> usize {
+        self.untyped.lock().len()
+    }
+
+    pub fn set_has_printed(&self, has_printed: bool) {
+        self.has_printed.store(has_printed, Relaxed);
     }
 
     /// Counts rows that have been read from the cluster.

@@ -85,8 +85,6 @@ impl ToSql for Owned {
 pub fn declared_type(ty: &Type) -> String {
     match ty.required() {
         Type::Bool => "BOOLEAN",
-        // An affinity would round the values that are text.
-        Type::U64 => "",
         ty if ty.integers().is_some() => "INTEGER",
         Type::F32 | Type::F64 => "REAL",
         Type::Decimal(Some((precision, scale))) => return format!("DECIMAL({precision},{scale})"),
@@ -261,9 +259,6 @@ pub fn mismatch(ty: &Type, value: ValueRef<'_>) -> Option<&'static str> {
     let is_number = matches!(value, ValueRef::Integer(_) | ValueRef::Real(_));
     let is_word = text.is_some_and(|it| it.trim().parse::<f64>().is_err());
     Some(match (ty.required(), value) {
-        (ty @ Type::U64, ValueRef::Text(_)) if typed(ty, value).is_none() => {
-            "a number, without quotes"
-        }
         (Type::F32 | Type::F64 | Type::Decimal(_), _) if is_word => "a number",
         (ty, _) if is_word && ty.integers().is_some() => "a number",
         (Type::Bool, _) if is_word => "true or false, without quotes",

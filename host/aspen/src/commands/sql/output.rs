@@ -82,6 +82,10 @@ impl Printer {
         Ok(())
     }
 
+    pub fn has_printed(&self) -> bool {
+        self.has_printed
+    }
+
     /// Marks output that has begun as incomplete.
     pub fn abandon(&self) {
         if self.has_printed {

@@ -71,9 +71,13 @@ impl Relation {
         }
     }
 
-    /// Returns the column definitions of a `CREATE TABLE` statement.
-    pub fn definitions(&self) -> String {
-        let define = |(at, (name, ty))| format!("\"{name}\" {ty} COLLATE {}", self.collation(at));
+    /// Returns the column definitions of a `CREATE TABLE` statement. The columns at the `untyped`
+    /// positions have no affinity.
+    pub fn definitions(&self, untyped: &[usize]) -> String {
+        let define = |(at, (name, ty))| {
+            let ty = if untyped.contains(&at) { String::new() } else { ty };
+            format!("\"{name}\" {ty} COLLATE {}", self.collation(at))
+        };
         let columns = self.columns().into_iter().enumerate().map(define);
         Vec::from_iter(columns).join(", ")
     }

@@ -41,6 +41,8 @@ pub struct Source {
 pub struct Columns {
     pub relation: Relation,
     pub context: Arc<Context>,
+    /// The positions of the `u64` columns that have no affinity in this run.
+    pub untyped: Vec<usize>,
     /// For each column, the largest magnitude of an integer that has been read.
     largest: Mutex<Vec<f64>>,
 }
@@ -79,8 +81,9 @@ pub struct Rows {
 impl Source {
     pub fn new(relation: Relation, context: Arc<Context>) -> Source {
         let largest = Mutex::new(vec![0.0; relation.columns().len()]);
+        let untyped = context.untyped(relation.name());
         Source {
-            columns: Arc::new(Columns { relation, context, largest }),
+            columns: Arc::new(Columns { relation, context, untyped, largest }),
             state: Mutex::default(),
         }
     }
@@ -240,9 +243,16 @@ impl Columns {
             Cell::Text(text) => read(text.as_str().into()),
             Cell::Unsigned(number) => {
                 observe(number as f64);
+                let advice = if self.untyped.contains(&column) {
+                    "compare them with such text, and smaller values with numbers"
+                } else if self.context.remove_affinity(self.relation.name(), column) {
+                    return Err(Failure::other("the statement must run again"));
+                } else {
+                    "the output had begun, so comparisons and subqueries may have rounded them"
+                };
                 self.context.warn(format!(
-                    "{} has values above 2^63-1, which are text with 20 digits in SQL; compare \
-                     them with such text, or {EXACT_ALTERNATIVE}",
+                    "{} has values above 2^63-1, which are text with 20 digits in SQL; {advice}; \
+                     {EXACT_ALTERNATIVE}",
                     name()
                 ));
                 read(unsigned_text(number).as_str().into())

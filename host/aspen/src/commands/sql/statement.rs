@@ -82,6 +82,11 @@ async fn find_relations(client: &Client, sql: &str, at: ReadAt) -> Result<Vec<Re
             "backslash commands need the shell; see also `aspen table list`",
         ));
     }
+    if tokens[0].is("show describe") {
+        return Err(Failure::usage(
+            "SQLite has no such statement; use `aspen table list`, or \\d in the shell",
+        ));
+    }
     if tokens[0].is("insert update delete replace create drop alter truncate copy merge")
         || tokens[0].is("begin commit end rollback savepoint release")
         || tokens[0].is("attach detach pragma vacuum reindex analyze")
@@ -103,7 +108,8 @@ async fn find_relations(client: &Client, sql: &str, at: ReadAt) -> Result<Vec<Re
             return Err(Failure::usage(format!("{}; tables have no schema", failure.message)));
         }
         let relation = find_relation(client, name, &tokens, at).await?;
-        database.execute_batch(&format!("CREATE TABLE \"{name}\" ({})", relation.definitions()))?;
+        let definitions = relation.definitions(&[]);
+        database.execute_batch(&format!("CREATE TABLE \"{name}\" ({definitions})"))?;
         relations.push(relation);
     }
 }
@@ -179,7 +185,15 @@ async fn run(
                     *table = context.wait(context.snapshot.describe(&table.name))?;
                 }
             }
-            execute(&context, relations, &sql, (format, bar))
+            // An integer's affinity would round a `u64` that is text. The first such value of a
+            // column therefore stops the statement, which then runs without that affinity.
+            loop {
+                let untyped = context.untyped_count();
+                let result = execute(&context, relations.clone(), &sql, (format, bar.clone()));
+                if context.untyped_count() == untyped {
+                    return result;
+                }
+            }
         }
     });
     let show_progress = async {
@@ -236,7 +250,7 @@ fn execute(
     let columns =
         statement.columns().map(|it| (it.name().into(), it.decl_type().unwrap_or("").into()));
     let mut printer = Printer::new(format, columns.collect(), bar);
-    if let Err(failure) = print_rows(&mut statement, &mut printer) {
+    if let Err(failure) = print_rows(context, &mut statement, &mut printer) {
         printer.abandon();
         return Err(context.cause(failure));
     }
@@ -245,13 +259,18 @@ fn execute(
     Ok(())
 }
 
-fn print_rows(statement: &mut Statement<'_>, printer: &mut Printer) -> Result<(), Failure> {
+fn print_rows(
+    context: &Context,
+    statement: &mut Statement<'_>,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
     let count = statement.column_count();
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         if !printer.row(&(0..count).map(|at| row.get_ref(at)).collect::<Result<Vec<_>, _>>()?)? {
             return Ok(());
         }
+        context.set_has_printed(printer.has_printed());
     }
     printer.finish()
 }

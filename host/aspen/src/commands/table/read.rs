@@ -109,7 +109,16 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
             eprintln!("(showing the first {limit}; use --limit 0 for all)");
             return Ok(());
         }
-        let Some(cursor) = page.next else { return Ok(()) };
+        let Some(cursor) = page.next else {
+            let is_empty = page.rows.is_empty() && query.after.is_none();
+            if let (Some(first), Some(index)) = (options.values.first(), index)
+                && is_empty
+                && !index.index.global
+            {
+                eprintln!("(no rows; the index is local, so {first} is the {})", table.key[0]);
+            }
+            return Ok(());
+        };
         (left, query.after) = (left - page.rows.len(), Some(cursor));
     }
 }

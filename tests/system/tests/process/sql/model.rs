@@ -40,6 +40,9 @@ const VALUES: [(&str, &str, &str); 10] = [
 /// The tables, which have the same rows, and their primary keys.
 const TABLES: [(&str, [&str; 3]); 2] = [("one", ["s", "i", "u"]), ("two", ["i", "u", "s"])];
 
+/// Selects rows that exist with every value of `u`.
+const ANCHOR: &str = "s = '5' and i = 0";
+
 /// SplitMix64 (Steele, Lea and Flood, 2014).
 struct Random(u64);
 
@@ -147,7 +150,9 @@ fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |it| it.parse().unwrap())
 }
 
-fn compare(shards: u16) {
+/// With `is_large`, the column `u` has values above 2^63-1, which every query reads. Without, it
+/// must behave like any other integer.
+fn compare(shards: u16, is_large: bool) {
     let mut random = Random(setting("ASPEN_SEED", 1) << 8 | u64::from(shards));
     let node = Node::start(shards);
     let model = Connection::open_in_memory().unwrap();
@@ -162,7 +167,8 @@ fn compare(shards: u16) {
         for (i, u) in
             VALUES[1].1.split('|').flat_map(|i| VALUES[2].1.split('|').map(move |u| (i, u)))
         {
-            if random.below(2) == 0 {
+            let is_present = random.below(2) == 0 || (s, i) == ("'5'", "0");
+            if is_present && (is_large || !u.starts_with('\'')) {
                 rows.push(Vec::from_iter(
                     [s, i, u].into_iter().chain(VALUES[3..].iter().map(|it| random.pick(it.1))),
                 ));
@@ -179,7 +185,8 @@ fn compare(shards: u16) {
     ]);
     for (table, key) in TABLES {
         create(&node, table, FIELDS, &key, indexes.clone());
-        model.execute_batch(&format!("create table {table} ({COLUMNS})")).unwrap();
+        let columns = COLUMNS.replace("u,", if is_large { "u," } else { "u INTEGER," });
+        model.execute_batch(&format!("create table {table} ({columns})")).unwrap();
         let mut csv = VALUES.map(|it| it.0).join(",");
         for row in &rows {
             model
@@ -192,7 +199,9 @@ fn compare(shards: u16) {
         load(&node, table, csv);
     }
 
-    let queries = Vec::from_iter((0..setting("ASPEN_QUERIES", 400)).map(|_| random.query()));
+    let [one, two] = TABLES.map(|it| format!("(select max(u) from {} where {ANCHOR})", it.0));
+    let query = |_| format!("{} where {one} = {two}", random.query());
+    let queries = Vec::from_iter((0..setting("ASPEN_QUERIES", 400)).map(query));
     let script = std::fs::File::open(write(&node, "script.sql", queries.join(";\n"))).unwrap();
     let output = aspen(&node.dir).args(["sql", "--json"]).stdin(Stdio::from(script)).output();
     let (code, output, errors) = reported(output.unwrap());
@@ -209,10 +218,15 @@ fn compare(shards: u16) {
 
 #[test]
 fn process_sql_agrees_with_sqlite_on_one_shard() {
-    compare(1);
+    compare(1, true);
 }
 
 #[test]
 fn process_sql_agrees_with_sqlite_on_eight_shards() {
-    compare(8);
+    compare(8, true);
+}
+
+#[test]
+fn process_sql_agrees_with_sqlite_on_small_unsigned_integers() {
+    compare(2, false);
 }
