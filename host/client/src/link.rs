@@ -414,6 +414,12 @@ impl Link {
                     self.table().evict(target, &node);
                     (false, Reason { text: reason, is_reported: true })
                 }
+                // Another replica may have learned of the last reshard already.
+                Attempt::Fail(error) if error.current_layout().is_some_and(|it| it < layout) => {
+                    self.table().evict(target, &node);
+                    let text = format!("the node has not switched to shard {layout} yet");
+                    (true, Reason { text, is_reported: false })
+                }
                 Attempt::Fail(error) => return Err(error),
                 Attempt::Retry { pause, reason } => (pause, reason),
                 Attempt::Throttled { wait, refused } if Instant::now() + wait < end => {

@@ -94,7 +94,7 @@ impl Client {
         let Some(current) = error.current_layout() else { return error };
         let link = self.link();
         let started = Instant::now();
-        // Either the node is behind, or the position of a watch belongs to a later layout.
+        // Either the shard is behind, or the position of a watch belongs to a later layout.
         if current <= used {
             sleep(PAUSE).await;
             link.rotate();

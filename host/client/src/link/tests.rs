@@ -18,6 +18,8 @@ struct Network {
     sent: Mutex<Vec<u16>>,
     /// The nodes that answer with an error.
     failing: Mutex<Vec<u16>>,
+    /// The nodes that know only the first layout.
+    outdated: Mutex<Vec<u16>>,
     /// True if bytes keep moving, so that no deadline expires.
     is_progressing: AtomicBool,
 }
@@ -49,6 +51,8 @@ impl Transport for Network {
         let is_late = time > after && !self.is_progressing.load(Ordering::Relaxed);
         let message = if self.failing.lock().contains(&port(to)) {
             Response::Error(ErrorReply::Unavailable { reason: "too stale".into() })
+        } else if self.outdated.lock().contains(&port(to)) {
+            Response::Error(ErrorReply::WrongLayout { current: LayoutId::FIRST })
         } else {
             request::CloseView::response(())
         };
@@ -97,6 +101,19 @@ async fn stale_read_uses_the_nearest_replica_that_can_serve_it() {
     client.1.failing.lock().clear();
     tokio::time::advance(TIMEOUT).await;
     assert_eq!(read().await, [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_has_missed_a_reshard_is_unavailable() {
+    for target in [Target::Leader(SHARD), Target::Replica(SHARD), Target::Freshest(SHARD)] {
+        let (link, network) = link(&[2, 3, 80]);
+        let request = request::CloseView { view: ViewId::new(1) };
+        let send = || link.request((target, LayoutId::new(1)), TIMEOUT, request.clone());
+        *network.outdated.lock() = vec![2, 3];
+        send().await.unwrap();
+        network.outdated.lock().push(80);
+        assert_eq!(send().await.unwrap_err().kind(), ErrorKind::Unavailable);
+    }
 }
 
 #[tokio::test(start_paused = true)]
