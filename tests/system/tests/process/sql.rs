@@ -199,9 +199,11 @@ fn process_sql_is_exact_or_says_that_it_is_not() {
     for sql in [
         format!("select count(*) from t where id in ('{max}', 2000)"),
         format!("select count(*) from t where id > '{}'", max - 1),
+        format!("select count(*) from t where id = '{max}' and id > '{}'", max - 1),
+        format!("select count(*) from t where id = '{max}' and length(id) = 20"),
         "select count(*) - 1 from t a join t b using (id) where a.price > 1000".into(),
     ] {
-        assert_eq!(reports(&node, &sql, 0, "smaller values with numbers"), "1", "{sql}");
+        assert_eq!(reports(&node, &sql, 0, "without quotes"), "1", "{sql}");
     }
     // Output that has been printed is not repeated.
     let late = "select hex(zeroblob(1 << 20)) union all select id from t where price > 1000";

@@ -30,17 +30,25 @@ pub struct Context {
     failure: Mutex<Option<Failure>>,
     warnings: Mutex<BTreeSet<String>>,
     rows: AtomicU64,
-    /// The tables and positions of the `u64` columns that have had a value above 2^63-1.
-    untyped: Mutex<BTreeSet<(String, usize)>>,
+    has_large_integers: AtomicBool,
     has_printed: AtomicBool,
 }
 
 impl Context {
     /// Must be called within the runtime.
     pub fn new(snapshot: Snapshot, running: watch::Receiver<()>) -> Context {
-        let (failure, warnings, rows, untyped, has_printed) = Default::default();
+        let (failure, warnings, rows, has_large_integers, has_printed) = Default::default();
         let runtime = Handle::current();
-        Context { snapshot, runtime, running, failure, warnings, rows, untyped, has_printed }
+        Context {
+            snapshot,
+            runtime,
+            running,
+            failure,
+            warnings,
+            rows,
+            has_large_integers,
+            has_printed,
+        }
     }
 
     /// Opens a private database, which spills to a temporary file. A cancellation interrupts it.
@@ -91,20 +99,17 @@ impl Context {
         std::mem::take(&mut self.warnings.lock())
     }
 
-    /// Returns the positions of a table's columns that must have no affinity.
-    pub fn untyped(&self, table: &str) -> Vec<usize> {
-        self.untyped.lock().iter().filter(|it| it.0 == table).map(|it| it.1).collect()
+    /// Returns true if `u64` columns must have no affinity.
+    pub fn has_large_integers(&self) -> bool {
+        self.has_large_integers.load(Relaxed)
     }
 
-    /// Removes a column's affinity for the next run of the statement. Returns false if there can be
-    /// no other run, because the output has begun.
-    pub fn remove_affinity(&self, table: &str, column: usize) -> bool {
-        !self.has_printed.load(Relaxed) && self.untyped.lock().insert((table.into(), column))
-    }
-
-    /// Returns the number of columns whose affinity has been removed.
-    pub fn untyped_count(&self) -> usize {
-        self.untyped.lock().len()
+    /// Removes the affinity of `u64` columns for the next run of the statement. Returns false if
+    /// there can be no other run, because the output has begun.
+    pub fn expect_large_integers(&self) -> bool {
+        let may_run = !self.has_printed.load(Relaxed);
+        self.has_large_integers.fetch_or(may_run, Relaxed);
+        may_run
     }
 
     pub fn set_has_printed(&self, has_printed: bool) {

@@ -219,6 +219,12 @@ pub fn unsigned_text(number: u128) -> String {
     format!("{number:020}")
 }
 
+/// The inverse of [`unsigned_text`] for integers above 2^63-1.
+pub fn parse_unsigned(text: &str) -> Option<u64> {
+    let number = text.parse::<u64>().ok().filter(|it| i64::try_from(*it).is_err())?;
+    (unsigned_text(number.into()) == text).then_some(number)
+}
+
 /// Returns the float that is nearest to a decimal, unless other decimals of its length share it.
 pub fn to_float(mut mantissa: i128, mut scale: u32) -> Option<f64> {
     let limit = 10_u128.pow(FLOAT_DIGITS);
@@ -303,10 +309,7 @@ fn typed_text(ty: &Type, text: &str) -> Option<Value> {
             .ok()
             .filter(|id| id.to_string().eq_ignore_ascii_case(text))
             .map(Into::into),
-        Type::U64 => {
-            let number = text.parse::<u64>().ok().filter(|it| i64::try_from(*it).is_err())?;
-            (unsigned_text(number.into()) == text).then_some(number.into())
-        }
+        Type::U64 => parse_unsigned(text).map(Into::into),
         Type::Timestamp => parse_time(text),
         _ => None,
     }

@@ -71,15 +71,19 @@ impl Relation {
         }
     }
 
-    /// Returns the column definitions of a `CREATE TABLE` statement. The columns at the `untyped`
-    /// positions have no affinity.
-    pub fn definitions(&self, untyped: &[usize]) -> String {
+    /// Returns the column definitions of a `CREATE TABLE` statement. With `has_large_integers`,
+    /// `u64` columns have no affinity.
+    pub fn definitions(&self, has_large_integers: bool) -> String {
         let define = |(at, (name, ty))| {
-            let ty = if untyped.contains(&at) { String::new() } else { ty };
+            let ty = if has_large_integers && self.is_u64(at) { String::new() } else { ty };
             format!("\"{name}\" {ty} COLLATE {}", self.collation(at))
         };
         let columns = self.columns().into_iter().enumerate().map(define);
         Vec::from_iter(columns).join(", ")
+    }
+
+    pub fn is_u64(&self, column: usize) -> bool {
+        self.fields().get(column).is_some_and(|field| *field.ty.required() == Type::U64)
     }
 
     pub fn collation(&self, column: usize) -> &'static str {

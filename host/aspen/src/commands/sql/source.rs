@@ -41,8 +41,8 @@ pub struct Source {
 pub struct Columns {
     pub relation: Relation,
     pub context: Arc<Context>,
-    /// The positions of the `u64` columns that have no affinity in this run.
-    pub untyped: Vec<usize>,
+    /// True if `u64` columns have no affinity in this run.
+    pub has_large_integers: bool,
     /// For each column, the largest magnitude of an integer that has been read.
     largest: Mutex<Vec<f64>>,
 }
@@ -81,9 +81,9 @@ pub struct Rows {
 impl Source {
     pub fn new(relation: Relation, context: Arc<Context>) -> Source {
         let largest = Mutex::new(vec![0.0; relation.columns().len()]);
-        let untyped = context.untyped(relation.name());
+        let has_large_integers = context.has_large_integers();
         Source {
-            columns: Arc::new(Columns { relation, context, untyped, largest }),
+            columns: Arc::new(Columns { relation, context, has_large_integers, largest }),
             state: Mutex::default(),
         }
     }
@@ -243,9 +243,9 @@ impl Columns {
             Cell::Text(text) => read(text.as_str().into()),
             Cell::Unsigned(number) => {
                 observe(number as f64);
-                let advice = if self.untyped.contains(&column) {
-                    "compare them with such text, and smaller values with numbers"
-                } else if self.context.remove_affinity(self.relation.name(), column) {
+                let advice = if self.has_large_integers {
+                    "compare them with such text"
+                } else if self.context.expect_large_integers() {
                     return Err(Failure::other("the statement must run again"));
                 } else {
                     "the output had begun, so comparisons and subqueries may have rounded them"

@@ -108,7 +108,7 @@ async fn find_relations(client: &Client, sql: &str, at: ReadAt) -> Result<Vec<Re
             return Err(Failure::usage(format!("{}; tables have no schema", failure.message)));
         }
         let relation = find_relation(client, name, &tokens, at).await?;
-        let definitions = relation.definitions(&[]);
+        let definitions = relation.definitions(false);
         database.execute_batch(&format!("CREATE TABLE \"{name}\" ({definitions})"))?;
         relations.push(relation);
     }
@@ -185,12 +185,16 @@ async fn run(
                     *table = context.wait(context.snapshot.describe(&table.name))?;
                 }
             }
-            // An integer's affinity would round a `u64` that is text. The first such value of a
-            // column therefore stops the statement, which then runs without that affinity.
+            // An integer's affinity would round a `u64` that is text. The first such value stops
+            // the statement, which then runs without that affinity. SQLite may compare a constant
+            // before it reads anything.
+            if tokens(&sql).iter().any(is_large_integer) {
+                context.expect_large_integers();
+            }
             loop {
-                let untyped = context.untyped_count();
+                let before = context.has_large_integers();
                 let result = execute(&context, relations.clone(), &sql, (format, bar.clone()));
-                if context.untyped_count() == untyped {
+                if context.has_large_integers() == before {
                     return result;
                 }
             }
@@ -217,6 +221,10 @@ async fn run(
     Ok(())
 }
 
+fn is_large_integer(token: &Token<'_>) -> bool {
+    matches!(token, Token::Text(text) if convert::parse_unsigned(text).is_some())
+}
+
 /// Runs SQLite. Blocks.
 fn execute(
     context: &Arc<Context>,
@@ -235,6 +243,12 @@ fn execute(
     })?;
     let tokens = tokens(sql);
     let subqueries = Subqueries::of(&tokens);
+    let has_u64 = |it: &Relation| (0..it.fields().len()).any(|at| it.is_u64(at));
+    if context.has_large_integers() && relations.iter().any(has_u64) {
+        let warning = "this statement has a value above 2^63-1, so a smaller value of a u64 column \
+                       is less than any text; compare it with a number, without quotes";
+        context.warn(warning.into());
+    }
     let source = |relation| Arc::new(Source::new(relation, context.clone()));
     let sources = Vec::from_iter(relations.into_iter().map(source));
     sources.iter().try_for_each(|source| vtab::register(&database, source.clone(), subqueries))?;

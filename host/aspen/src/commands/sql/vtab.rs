@@ -70,7 +70,7 @@ unsafe impl VTab for Table {
     ) -> Result<(Cow<'static, CStr>, Self)> {
         let (source, subqueries) = source.ok_or(Error::InvalidQuery)?.0.clone();
         let relation = &source.columns.relation;
-        let definitions = relation.definitions(&source.columns.untyped);
+        let definitions = relation.definitions(source.columns.has_large_integers);
         let schema =
             format!("CREATE TABLE x({definitions}, _key HIDDEN PRIMARY KEY) WITHOUT ROWID");
         let columns = relation.columns().len();
