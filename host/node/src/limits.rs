@@ -13,7 +13,8 @@ pub const BATCH_READ_BYTES: usize = 1 << 20;
 /// the client's attempt timeout, so that the client learns the cause.
 pub const WRITE_WAIT: Duration = Duration::from_secs(4);
 
-/// Replaces [`WRITE_WAIT`] for a bulk write while a quorum responds. Allows 1 MiB at 9 kB/s.
+/// Replaces [`WRITE_WAIT`] while a quorum responds, if the write is a bulk write or the shard keeps
+/// applying earlier ones. Allows 1 MiB at 9 kB/s.
 pub const BULK_WRITE_WAIT: Duration = Duration::from_secs(120);
 
 /// How long a read waits for a quorum to confirm the leader. This is shorter than the client's

@@ -88,6 +88,33 @@ async fn restore_outlasts_a_stalled_apply() {
     store.close().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn write_waits_while_the_shard_applies_earlier_ones() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
+    let replica = store.node().local().replica(SHARD).unwrap();
+    let propose = async |start: Duration| {
+        tokio::time::sleep(start).await;
+        replica.propose(replica.encoded_entry(Caller::LOCAL, None, Command::OpenSession)).await
+    };
+    let stall = async |start: Duration, time: Duration| {
+        tokio::time::sleep(start).await;
+        let block = move |()| std::thread::sleep(time);
+        replica.reader.inspect(move |_, _, _| Ok(()).map(block)).await.unwrap();
+    };
+    // The first write is applied between the two stalls, and the second after both.
+    let step = WRITE_WAIT / 16;
+    let (.., second) = tokio::join!(
+        stall(Duration::ZERO, step * 10),
+        propose(step),
+        stall(step * 8, WRITE_WAIT),
+        propose(step * 7),
+    );
+    assert!(second.is_ok());
+    drop(replica);
+    store.close().await;
+}
+
 fn address(key: &str) -> PeerAddr {
     format!("{}@127.0.0.1:1", key.repeat(32)).parse().unwrap()
 }

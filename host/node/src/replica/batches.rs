@@ -13,6 +13,7 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::EntryBatch;
@@ -22,9 +23,9 @@ use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_net::limits::BULK_BYTES_MIN;
 use aspen_store::{Proposal, Raft};
 use bytes::Bytes;
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{Instant as _, LogIdOptionExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -148,12 +149,19 @@ pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Byte
     let is_bulk = bytes.len() >= BULK_BYTES_MIN;
     let started = Instant::now();
     let mut write = pin!(raft.client_write(Proposal(bytes)));
+    let last_applied = || raft.metrics().borrow_watched().last_applied.index();
+    let mut applied = last_applied();
     let written = loop {
-        match tokio::time::timeout(WRITE_WAIT, &mut write).await {
-            // The link to the followers is slow, and a retry would only add another copy.
-            Err(_) if is_bulk && started.elapsed() < BULK_WRITE_WAIT && has_quorum(raft) => {}
-            written => break written,
+        let written = tokio::time::timeout(WRITE_WAIT, &mut write).await;
+        // If the link or apply is merely slow, a retry would only add another copy to the queue.
+        let is_slow = written.is_err()
+            && (is_bulk || last_applied() > applied)
+            && started.elapsed() < BULK_WRITE_WAIT
+            && is_acknowledged(raft, WRITE_WAIT / 2);
+        if !is_slow {
+            break written;
         }
+        applied = last_applied();
     };
     match written {
         Ok(Ok(response)) => Ok((LogIndex::new(response.log_id.index), response.data.0)),
@@ -167,10 +175,13 @@ pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Byte
     }
 }
 
-/// Returns true if a quorum acknowledged this leader in the second half of a [`WRITE_WAIT`].
-fn has_quorum(raft: &Raft) -> bool {
-    let acked = raft.metrics().borrow_watched().last_quorum_acked;
-    acked.is_some_and(|acked| acked.elapsed() < WRITE_WAIT / 2)
+/// Returns true if a quorum has acknowledged this leader within `time`.
+pub fn is_acknowledged(raft: &Raft, time: Duration) -> bool {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    // See `findings/openraft-sole-voter-is-never-acknowledged.sh`.
+    let is_alone = metrics.membership_config.membership().voter_ids().count() == 1;
+    is_alone || metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() <= time)
 }
 
 #[cfg(test)]

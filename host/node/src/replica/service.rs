@@ -13,13 +13,12 @@ use aspen_core::entry::{Command, Entry};
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
 use aspen_core::limits::LEASE_RESUME_MS;
 use aspen_store::{Proposal, TypeConfig};
-use openraft::Instant as _;
-use openraft::async_runtime::WatchReceiver;
 use openraft::impls::ProgressResponder;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
 use crate::limits::{LEASE_CHECKPOINT, REQUEST_ROUND_TRIPS, RESUME_WAIT, SERVICE_GAP_MIN};
+use crate::replica::batches::is_acknowledged;
 use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
 
@@ -97,11 +96,7 @@ impl Replica {
 
     /// Returns true if a quorum has responded recently. Call only on the leader.
     pub fn has_quorum(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let is_alone = metrics.membership_config.membership().voter_ids().count() == 1;
-        let acked = metrics.last_quorum_acked;
-        is_alone || acked.is_some_and(|acked| acked.elapsed() <= 3 * self.heartbeat())
+        is_acknowledged(&self.raft, 3 * self.heartbeat())
     }
 
     /// Returns the length of the current gap, if it is longer than the normal interval between a
