@@ -179,7 +179,7 @@ pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Byte
 pub fn is_acknowledged(raft: &Raft, time: Duration) -> bool {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
-    // See `findings/openraft-sole-voter-is-never-acknowledged.sh`.
+    // See `findings/openraft-sole-voter-acknowledgment-ages.sh`.
     let is_alone = metrics.membership_config.membership().voter_ids().count() == 1;
     is_alone || metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() <= time)
 }
