@@ -286,7 +286,7 @@ impl Functions<'_> {
         Ok(manifest)
     }
 
-    /// Like [`Self::describe`], but a `NotFound` error lists the aliases if the client may see them.
+    /// Like [`Self::describe`], but `NotFound` lists the aliases if the client may see them.
     pub async fn describe_or_list(self, component: &str) -> Result<Manifest, Error> {
         match self.describe(component).await {
             Err(error) if error.kind() == ErrorKind::NotFound => {
