@@ -99,8 +99,11 @@ async fn write_waits_while_the_shard_applies_earlier_ones() {
     };
     let stall = async |start: Duration, time: Duration| {
         tokio::time::sleep(start).await;
-        let block = move |()| std::thread::sleep(time);
-        replica.reader.inspect(move |_, _, _| Ok(()).map(block)).await.unwrap();
+        let stalled = replica.reader.inspect(move |_, _, _| {
+            std::thread::sleep(time);
+            Ok(())
+        });
+        stalled.await.unwrap();
     };
     // The first write is applied between the two stalls, and the second after both.
     let step = WRITE_WAIT / 16;
