@@ -17,7 +17,7 @@ use aspen_protocol::{ErrorReply, PROTOCOL_VERSION};
 use bytes::Bytes;
 
 use crate::cross_shard::unlocked;
-use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP, WRITE_WAIT};
+use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP, PREPARE_WAIT, WRITE_WAIT};
 use crate::node::NoNetwork;
 use crate::peer::{
     Envelope, LeaderReply, LeaderRequest, PeerMessage, PlacementMap, SnapshotPart,
@@ -25,6 +25,7 @@ use crate::peer::{
 };
 use crate::placement::{PROTOCOL_KEY, raise};
 use crate::replica::Replica;
+use crate::replication::send_to_leader;
 use crate::replication::system::{self, SystemValues};
 use crate::{Clock, Identity, NodeConfig, ShardedRaftNode, Timing, WasmFunctions, placement};
 
@@ -88,6 +89,16 @@ async fn restore_outlasts_a_stalled_apply() {
     store.close().await;
 }
 
+/// After `start`, blocks the replica's apply for `time`.
+async fn stall(replica: &Replica, start: Duration, time: Duration) {
+    tokio::time::sleep(start).await;
+    let stalled = replica.reader.inspect(move |_, _, _| {
+        std::thread::sleep(time);
+        Ok(())
+    });
+    stalled.await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn write_waits_while_the_shard_applies_earlier_ones() {
     let directory = tempfile::tempdir().unwrap();
@@ -97,23 +108,38 @@ async fn write_waits_while_the_shard_applies_earlier_ones() {
         tokio::time::sleep(start).await;
         replica.propose(replica.encoded_entry(Caller::LOCAL, None, Command::OpenSession)).await
     };
-    let stall = async |start: Duration, time: Duration| {
-        tokio::time::sleep(start).await;
-        let stalled = replica.reader.inspect(move |_, _, _| {
-            std::thread::sleep(time);
-            Ok(())
-        });
-        stalled.await.unwrap();
-    };
     // The first write is applied between the two stalls, and the second after both.
     let step = WRITE_WAIT / 16;
     let (.., second) = tokio::join!(
-        stall(Duration::ZERO, step * 10),
+        stall(&replica, Duration::ZERO, step * 10),
         propose(step),
-        stall(step * 8, WRITE_WAIT),
+        stall(&replica, step * 8, WRITE_WAIT),
         propose(step * 7),
     );
     assert!(second.is_ok());
+    drop(replica);
+    store.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn step_of_a_transaction_does_not_wait_out_a_local_backlog() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
+    let replica = store.node().local().replica(SHARD).unwrap();
+    let step = WRITE_WAIT / 16;
+    let send = async |start: Duration| {
+        tokio::time::sleep(start).await;
+        let request = LeaderRequest::Propose(Command::OpenSession);
+        send_to_leader(store.node().local(), SHARD, request, PREPARE_WAIT).await
+    };
+    // The shard makes progress between the two stalls, so the second write stays in its queue.
+    let (.., second) = tokio::join!(
+        stall(&replica, Duration::ZERO, step * 10),
+        send(step),
+        stall(&replica, step * 8, step * 26),
+        send(step * 7),
+    );
+    assert!(second.is_none(), "{second:?}");
     drop(replica);
     store.close().await;
 }

@@ -154,6 +154,7 @@ pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Byte
     let written = loop {
         let written = tokio::time::timeout(WRITE_WAIT, &mut write).await;
         // If the link or apply is merely slow, a retry would only add another copy to the queue.
+        // A client still retries after its own timeout, which it doubles each time.
         let is_slow = written.is_err()
             && (is_bulk || last_applied() > applied)
             && started.elapsed() < BULK_WRITE_WAIT

@@ -14,10 +14,11 @@ use aspen_core::ids::{LayoutId, ShardId};
 use aspen_net::limits::BULK_BYTES_MIN;
 use aspen_protocol::{Consistency, ErrorReply};
 use futures::future::BoxFuture;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::limits::{
     BULK_WRITE_WAIT, LEADER_ATTEMPT_WAIT, LEADER_RETRY, REQUEST_ROUND_TRIPS, RESHARD_STEP_WAIT,
+    WRITE_WAIT,
 };
 use crate::peer::{LeaderReply, LeaderRequest, parse_address};
 use crate::replica::Replica;
@@ -57,7 +58,8 @@ async fn send_until(
     let attempt_wait = if is_slow { RESHARD_STEP_WAIT } else { LEADER_ATTEMPT_WAIT };
     // The leader answers a large proposal once it commits or loses its quorum, and the connection
     // fails if the leader does. Giving up sooner would only queue another copy on a slow link.
-    let is_bulk = matches!(request, LeaderRequest::Propose(_) | LeaderRequest::Reserve(_))
+    let is_write = matches!(request, LeaderRequest::Propose(_) | LeaderRequest::Reserve(_));
+    let is_bulk = is_write
         && encoded_len(&request) >= BULK_BYTES_MIN
         && !is_injected(Bug::FixedPrepareDeadline);
     for attempt in 0.. {
@@ -66,6 +68,13 @@ async fn send_until(
             parse_address(address).is_some_and(|it| it.id == node.opener().identity.address.id)
         };
         let reply = match address {
+            // A backlogged shard keeps a write waiting, while its sender may hold locks elsewhere.
+            Some(address) if is_own(&address) && is_write && !is_bulk => {
+                let served = node.serve_leader(shard, layout, request.clone());
+                timeout(until.saturating_duration_since(Instant::now()).max(WRITE_WAIT), served)
+                    .await
+                    .ok()
+            }
             Some(address) if is_own(&address) => {
                 Some(node.serve_leader(shard, layout, request.clone()).await)
             }
