@@ -201,14 +201,20 @@ fn process_sql_is_exact_or_says_that_it_is_not() {
         format!("select count(*) from t where id > '{}'", max - 1),
         format!("select count(*) from t where id = '{max}' and id > '{}'", max - 1),
         format!("select count(*) from t where id = '{max}' and length(id) = 20"),
+        "select count(*) from t where id = printf('%020u', -1) and length(id) = 20".into(),
+        "select count(*) - 1 from t a full join t b using (id) where a.price > 1000".into(),
         "select count(*) - 1 from t a join t b using (id) where a.price > 1000".into(),
     ] {
         assert_eq!(reports(&node, &sql, 0, "without quotes"), "1", "{sql}");
     }
     // Output that has been printed is not repeated.
-    let late = "select hex(zeroblob(1 << 20)) union all select id from t where price > 1000";
-    let printed = reports(&node, late, 0, "the output had begun");
-    assert_eq!((printed.split(' ').count(), printed.contains(&max.to_string())), (3, true));
+    let block = "select hex(zeroblob(1 << 20))";
+    let late = format!("union all select id from t where price > 1000 and id <> '{max}'");
+    let printed = reports(&node, &format!("{block} {late}"), 0, "without quotes");
+    assert_eq!(printed.split_once(' ').unwrap().1, (max - 1).to_string());
+    for late in [&late, "union all select id from t where price > 1000 and length(id) < 20"] {
+        reports(&node, &format!("{block} from t where id = '5' {late}"), 2, "printed changed");
+    }
     assert_eq!(reports(&node, "select count(*) from t where x is null", 0, "t.x has NaN"), "1");
     reports(&node, "select sum(n) from t", 2, "exceeds 64 bits");
     reports(&node, "select sum(n), min(price) from t", 2, "exceeds 64 bits");

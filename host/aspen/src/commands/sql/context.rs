@@ -31,24 +31,14 @@ pub struct Context {
     warnings: Mutex<BTreeSet<String>>,
     rows: AtomicU64,
     has_large_integers: AtomicBool,
-    has_printed: AtomicBool,
 }
 
 impl Context {
     /// Must be called within the runtime.
     pub fn new(snapshot: Snapshot, running: watch::Receiver<()>) -> Context {
-        let (failure, warnings, rows, has_large_integers, has_printed) = Default::default();
+        let (failure, warnings, rows, has_large_integers) = Default::default();
         let runtime = Handle::current();
-        Context {
-            snapshot,
-            runtime,
-            running,
-            failure,
-            warnings,
-            rows,
-            has_large_integers,
-            has_printed,
-        }
+        Context { snapshot, runtime, running, failure, warnings, rows, has_large_integers }
     }
 
     /// Opens a private database, which spills to a temporary file. A cancellation interrupts it.
@@ -104,16 +94,9 @@ impl Context {
         self.has_large_integers.load(Relaxed)
     }
 
-    /// Removes the affinity of `u64` columns for the next run of the statement. Returns false if
-    /// there can be no other run, because the output has begun.
-    pub fn expect_large_integers(&self) -> bool {
-        let may_run = !self.has_printed.load(Relaxed);
-        self.has_large_integers.fetch_or(may_run, Relaxed);
-        may_run
-    }
-
-    pub fn set_has_printed(&self, has_printed: bool) {
-        self.has_printed.store(has_printed, Relaxed);
+    /// Removes the affinity of `u64` columns for the next run of the statement.
+    pub fn expect_large_integers(&self) {
+        self.has_large_integers.store(true, Relaxed);
     }
 
     /// Counts rows that have been read from the cluster.

@@ -1,6 +1,9 @@
 //! [`Printer`]: prints the result of a statement as a table, CSV or JSON lines, in bounded memory.
 //!
 //! Guarantees that CSV and JSON keep every digit, and that a table contains no control characters.
+//! If the statement runs again, the rows that were printed are compared instead of repeated.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use aspen_core::key::escape;
 use aspen_tables::value::Value;
@@ -34,6 +37,10 @@ pub struct Printer {
     bytes: usize,
     rows: u64,
     has_printed: bool,
+    /// The number of rows that have been printed, and their hash.
+    printed: (u64, DefaultHasher),
+    /// The hash of those rows in a later run.
+    repeated: DefaultHasher,
     bar: ProgressBar,
 }
 
@@ -54,6 +61,8 @@ impl Printer {
             bytes: 0,
             rows: 0,
             has_printed: false,
+            printed: Default::default(),
+            repeated: Default::default(),
             bar,
         }
     }
@@ -65,14 +74,23 @@ impl Printer {
         for (is_numeric, value) in self.is_numeric.iter_mut().zip(values) {
             *is_numeric |= matches!(value, ValueRef::Integer(_) | ValueRef::Real(_));
         }
+        self.rows += 1;
+        if self.rows <= self.printed.0 {
+            cells.hash(&mut self.repeated);
+            let is_last = self.rows == self.printed.0;
+            let differs = is_last && self.repeated.finish() != self.printed.1.finish();
+            return if differs { Err(changed()) } else { Ok(true) };
+        }
         self.bytes += cells.iter().map(|it| it.len() + 1).sum::<usize>();
         self.block.push(cells);
-        self.rows += 1;
         if self.bytes < BLOCK_BYTES { Ok(true) } else { self.print_block() }
     }
 
     /// Prints the remaining rows.
     pub fn finish(&mut self) -> Result<(), Failure> {
+        if self.rows < self.printed.0 {
+            return Err(changed());
+        }
         if !self.block.is_empty() || !self.has_printed {
             self.print_block()?;
         }
@@ -82,8 +100,9 @@ impl Printer {
         Ok(())
     }
 
-    pub fn has_printed(&self) -> bool {
-        self.has_printed
+    /// Prepares for another run of the statement.
+    pub fn rewind(&mut self) {
+        (self.block, self.bytes, self.rows, self.repeated) = Default::default();
     }
 
     /// Marks output that has begun as incomplete.
@@ -95,6 +114,8 @@ impl Printer {
     }
 
     fn print_block(&mut self) -> Result<bool, Failure> {
+        self.block.iter().for_each(|row| row.hash(&mut self.printed.1));
+        self.printed.0 = self.rows;
         let rows = std::mem::take(&mut self.block).into_iter();
         let names = self.columns.iter().map(|(name, _)| name);
         let text: String = match self.format {
@@ -152,6 +173,13 @@ impl Printer {
             Format::Json => Value::Text(text).to_string(),
         }
     }
+}
+
+fn changed() -> Failure {
+    Failure::usage(
+        "a value above 2^63-1 made the statement run again, and the rows that had been printed \
+         changed; compare u64 columns with numbers, without quotes, and add ORDER BY",
+    )
 }
 
 /// Formats a float, with the scale of its column if that loses nothing.

@@ -243,16 +243,13 @@ impl Columns {
             Cell::Text(text) => read(text.as_str().into()),
             Cell::Unsigned(number) => {
                 observe(number as f64);
-                let advice = if self.has_large_integers {
-                    "compare them with such text"
-                } else if self.context.expect_large_integers() {
+                if !self.has_large_integers {
+                    self.context.expect_large_integers();
                     return Err(Failure::other("the statement must run again"));
-                } else {
-                    "the output had begun, so comparisons and subqueries may have rounded them"
-                };
+                }
                 self.context.warn(format!(
-                    "{} has values above 2^63-1, which are text with 20 digits in SQL; {advice}; \
-                     {EXACT_ALTERNATIVE}",
+                    "{} has values above 2^63-1, which are text with 20 digits in SQL; compare \
+                     them with such text; {EXACT_ALTERNATIVE}",
                     name()
                 ));
                 read(unsigned_text(number).as_str().into())

@@ -186,18 +186,14 @@ async fn run(
                 }
             }
             // An integer's affinity would round a `u64` that is text. The first such value stops
-            // the statement, which then runs without that affinity. SQLite may compare a constant
-            // before it reads anything.
-            if tokens(&sql).iter().any(is_large_integer) {
-                context.expect_large_integers();
+            // the statement, which then runs without that affinity.
+            let mut printer = None;
+            let mut run = || execute(&context, &relations, &sql, (format, &bar), &mut printer);
+            let mut result = run();
+            if context.has_large_integers() {
+                result = run();
             }
-            loop {
-                let before = context.has_large_integers();
-                let result = execute(&context, relations.clone(), &sql, (format, bar.clone()));
-                if context.has_large_integers() == before {
-                    return result;
-                }
-            }
+            result.inspect_err(|_| printer.iter().for_each(Printer::abandon))
         }
     });
     let show_progress = async {
@@ -221,16 +217,13 @@ async fn run(
     Ok(())
 }
 
-fn is_large_integer(token: &Token<'_>) -> bool {
-    matches!(token, Token::Text(text) if convert::parse_unsigned(text).is_some())
-}
-
-/// Runs SQLite. Blocks.
+/// Runs SQLite, and continues the output of any earlier run. Blocks.
 fn execute(
     context: &Arc<Context>,
-    relations: Vec<Relation>,
+    relations: &[Relation],
     sql: &str,
-    (format, bar): (Format, ProgressBar),
+    (format, bar): (Format, &ProgressBar),
+    printer: &mut Option<Printer>,
 ) -> Result<(), Failure> {
     let database = configured(context.database()?)?;
     let warned = context.clone();
@@ -244,13 +237,16 @@ fn execute(
     let tokens = tokens(sql);
     let subqueries = Subqueries::of(&tokens);
     let has_u64 = |it: &Relation| (0..it.fields().len()).any(|at| it.is_u64(at));
-    if context.has_large_integers() && relations.iter().any(has_u64) {
-        let warning = "this statement has a value above 2^63-1, so a smaller value of a u64 column \
-                       is less than any text; compare it with a number, without quotes";
+    if relations.iter().any(has_u64) {
+        vtab::disable_constant_propagation(&database);
+    }
+    if context.has_large_integers() {
+        let warning = "this statement read a value above 2^63-1, so a smaller value of a u64 \
+                       column is less than any text; compare it with a number, without quotes";
         context.warn(warning.into());
     }
     let source = |relation| Arc::new(Source::new(relation, context.clone()));
-    let sources = Vec::from_iter(relations.into_iter().map(source));
+    let sources = Vec::from_iter(relations.iter().cloned().map(source));
     sources.iter().try_for_each(|source| vtab::register(&database, source.clone(), subqueries))?;
     let named =
         named_columns(&tokens, &sources).into_values().fold(Estimate::default(), Estimate::or);
@@ -263,28 +259,22 @@ fn execute(
     }
     let columns =
         statement.columns().map(|it| (it.name().into(), it.decl_type().unwrap_or("").into()));
-    let mut printer = Printer::new(format, columns.collect(), bar);
-    if let Err(failure) = print_rows(context, &mut statement, &mut printer) {
-        printer.abandon();
-        return Err(context.cause(failure));
-    }
+    let printer =
+        printer.get_or_insert_with(|| Printer::new(format, columns.collect(), bar.clone()));
+    printer.rewind();
+    print_rows(&mut statement, printer).map_err(|failure| context.cause(failure))?;
     let warnings = exactness::warnings(&tokens, &named_columns(&tokens, &sources), context.rows());
     warnings.into_iter().for_each(|warning| context.warn(warning));
     Ok(())
 }
 
-fn print_rows(
-    context: &Context,
-    statement: &mut Statement<'_>,
-    printer: &mut Printer,
-) -> Result<(), Failure> {
+fn print_rows(statement: &mut Statement<'_>, printer: &mut Printer) -> Result<(), Failure> {
     let count = statement.column_count();
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         if !printer.row(&(0..count).map(|at| row.get_ref(at)).collect::<Result<Vec<_>, _>>()?)? {
             return Ok(());
         }
-        context.set_has_printed(printer.has_printed());
     }
     printer.finish()
 }

@@ -103,6 +103,16 @@ unsafe impl VTab for Table {
     }
 }
 
+/// Makes SQLite read a column even if `column = constant` determines it. The copy of the constant
+/// would have the column's affinity, which rounds a `u64` that is text.
+pub fn disable_constant_propagation(database: &Connection) {
+    use rusqlite::ffi::{SQLITE_TESTCTRL_OPTIMIZATIONS, sqlite3_test_control};
+    /// From `SQLITE_PropagateConst` in `sqliteInt.h`. A test of `aspen sql` fails if it changes.
+    const MASK: u64 = 1 << 15;
+    // SAFETY: the connection is open, and this operation takes a connection and a 64-bit mask.
+    unsafe { sqlite3_test_control(SQLITE_TESTCTRL_OPTIMIZATIONS, database.handle(), MASK) };
+}
+
 fn is_comparison(constraint: &IndexConstraint<'_>) -> bool {
     use rusqlite::vtab::IndexConstraintOp::*;
     [SQLITE_INDEX_CONSTRAINT_EQ, SQLITE_INDEX_CONSTRAINT_NE, SQLITE_INDEX_CONSTRAINT_IS]
