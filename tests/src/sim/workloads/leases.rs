@@ -103,11 +103,13 @@ async fn attach(client: &Client, key: &str, lease: Lease) -> Option<Timestamp> {
 /// Tries to attach a key on another shard, where another client's lease may have the same ID.
 async fn stray(worker: &Worker, key: &str, lease: Lease) {
     let stray = format!("{{stray}}{key}");
-    let Ok(home) = worker.client.leases().grant(&stray, millis(1_000)).await else { return };
-    // A reshard may bring the two shards together.
-    if home.shard != lease.shard && !worker.reshards {
+    let Ok(_) = worker.client.leases().grant(&stray, millis(1_000)).await else { return };
+    // `Lease::shard` comes from the ID, which is what this checks. A reshard may bring the two
+    // shards together.
+    let [own, other] = [key, &stray].map(|key| worker.client.router().shard(key.as_bytes()));
+    if own != other && !worker.reshards {
         let attached = worker.client.put_expiring(&stray, "lost", lease.into()).await;
-        assert!(attached.is_err(), "leases: {} has a key of shard {}", lease.id, home.shard);
+        assert!(attached.is_err(), "leases: {} has a key of shard {other}", lease.id);
     }
 }
 
