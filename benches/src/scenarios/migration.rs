@@ -167,8 +167,8 @@ async fn verify(client: &Client, histories: Vec<History>) -> Result<(), Failure>
         return Err(format!("{} rows: {:?}", checked.rows, checked.problems.first()).into());
     }
     let mut written: BTreeMap<_, _> = histories.into_iter().flat_map(|(_, rows)| rows).collect();
-    let mut query = Query::rows([]);
-    while let Some(rows) = client.tables().next_rows("item", &mut query, ReadAt::Latest).await? {
+    let (mut query, mut at) = (Query::rows([]), ReadAt::Latest);
+    while let Some(rows) = client.tables().next_rows("item", &mut query, &mut at).await? {
         for found in rows {
             let values = FIELDS.map(|name| found.fields.get(name).cloned().unwrap_or_default());
             let id = values[1].to_string().parse()?;

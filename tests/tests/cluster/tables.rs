@@ -241,6 +241,36 @@ async fn historical_reads_use_the_indexes_of_their_time() {
 }
 
 #[tokio::test]
+async fn snapshot_covers_every_page_of_a_scan() {
+    let (cluster, client) = start(&["by_color"], 300).await;
+    let tables = client.tables();
+    for (color, query) in [("blue", Query::index("by_color", [])), ("green", Query::rows([]))] {
+        let read = async |mut query: Query, mut at: ReadAt| {
+            let mut rows = vec![];
+            while let Some(page) = tables.next_rows(ITEM, &mut query, &mut at).await.unwrap() {
+                rows.extend(page);
+            }
+            rows
+        };
+        let expected = read(query.clone(), ReadAt::Latest).await;
+        assert_eq!(expected.len(), 300);
+        let (mut rest, mut at) = (query.clone(), ReadAt::Snapshot);
+        rest.limit = Some(10);
+        let mut found = tables.next_rows(ITEM, &mut rest, &mut at).await.unwrap().unwrap();
+        let changed = (0..300).map(|id| named(row(id, color, None, id))).collect();
+        assert_eq!(tables.import(ITEM, changed, ImportMode::Upsert).await.unwrap(), []);
+        rest.limit = None;
+        found.extend(read(rest, at).await);
+        assert_eq!(found, expected);
+        // A new snapshot has every acknowledged write.
+        let latest = read(query.clone(), ReadAt::Latest).await;
+        assert_ne!(latest, expected);
+        assert_eq!(read(query, ReadAt::Snapshot).await, latest);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test]
 async fn row_watch_omits_index_builds_and_reports_migrations() {
     let (cluster, client) = start(&[], 0).await;
     let mut watch = client.tables().watch(ITEM, vec!["s1".into()], WatchFrom::Now).await.unwrap();

@@ -143,7 +143,7 @@ impl Stream<RowScan> {
         let rows = self.until_closed(async {
             let mut source = self.source.lock().await;
             let Some(RowScan { table, query, at }) = source.as_mut() else { return Ok(None) };
-            table.tables().next_rows(&table.name, query, *at).await
+            table.tables().next_rows(&table.name, query, at).await
         });
         let list = |rows: Vec<Row>| rows.into_iter().map(Some).map(Datum::row).collect();
         Ok(rows.await?.map(list).map_or(Datum::Null, Datum::List))

@@ -188,10 +188,6 @@ fn check_version(Schema { name, version, .. }: &Schema, found: u32) -> Result<()
     Err(Error::precondition(format!("expected version {version} of table {name}, found {found}")))
 }
 
-fn snapshot_needs_time() -> Error {
-    Error::invalid("to scan one snapshot of a table, specify a timestamp")
-}
-
 /// A query, resolved against a descriptor.
 pub(super) struct Resolved {
     index: Option<IndexDescriptor>,
@@ -250,11 +246,14 @@ impl Tables<'_> {
         self.decode(&mut descriptor, record.value.as_bytes()).await.map(Some)
     }
 
-    /// Returns one page of rows. A page may be empty although more rows follow.
+    /// Returns one page of rows. A page may be empty although more rows follow. A snapshot covers
+    /// only this page; see [`Self::next_rows`].
     ///
     /// # Errors
-    /// As for [`Self::get`], and `FailedPrecondition` if the index is missing.
+    /// As for [`Self::get`]. `FailedPrecondition` if the index is missing, and `Compacted` if the
+    /// change log does not cover a snapshot or a historical read.
     pub async fn scan(self, table: &str, query: &Query, at: ReadAt) -> Result<RowPage, Error> {
+        let at = self.fix_snapshot(at).await?;
         let mut descriptor = self.descriptor_at(table, at).await?;
         loop {
             let page = self.page(&descriptor, query, at).await;
@@ -262,6 +261,17 @@ impl Tables<'_> {
                 return page;
             }
         }
+    }
+
+    /// Replaces `ReadAt::Snapshot` with the present time, so that separate reads see one state.
+    async fn fix_snapshot(self, at: ReadAt) -> Result<ReadAt, Error> {
+        if at != ReadAt::Snapshot {
+            return Ok(at);
+        }
+        let now = |client: Client| async move {
+            client.latest_time(&Vec::from_iter(client.router().all())).await
+        };
+        Box::pin(self.client.rerouting(now)).await.map(ReadAt::Time)
     }
 
     /// Reloads a descriptor after a read. Returns true if the read overlapped a schema change, and
@@ -292,9 +302,6 @@ impl Tables<'_> {
         let is_local = resolved.index.as_ref().is_none_or(|it| !it.index.global);
         let has_text_tags = is_local && field(&table.fields, &table.key[0])?.ty == Type::String;
         let (items, more) = if has_text_tags && query.selection.equal.is_empty() {
-            if at == ReadAt::Snapshot {
-                return Err(snapshot_needs_time());
-            }
             let Resolved { prefix, after, .. } = &resolved;
             let order = TagOrder { client: self.client, prefix, options };
             Box::pin(order.page(after.as_deref(), query.reverse, limit)).await?
@@ -318,23 +325,22 @@ impl Tables<'_> {
     }
 
     /// Returns the next rows of a scan and advances `query` past them; `None` at the end.
-    /// The query's limit applies to the whole scan.
+    /// The query's limit applies to the whole scan. So does a snapshot: the first call replaces
+    /// `ReadAt::Snapshot` with the present time.
     ///
     /// # Errors
-    /// As for [`Self::scan`], and `InvalidArgument` for a snapshot, which would cover one page.
+    /// As for [`Self::scan`].
     pub async fn next_rows(
         self,
         table: &str,
         query: &mut Query,
-        at: ReadAt,
+        at: &mut ReadAt,
     ) -> Result<Option<Vec<Row>>, Error> {
-        if matches!(at, ReadAt::Snapshot) {
-            return Err(snapshot_needs_time());
-        }
         if query.limit == Some(0) {
             return Ok(None);
         }
-        let RowPage { rows, next } = self.scan(table, query, at).await?;
+        *at = self.fix_snapshot(*at).await?;
+        let RowPage { rows, next } = self.scan(table, query, *at).await?;
         let remaining = query.limit.map(|limit| limit.saturating_sub(rows.len()));
         (query.limit, query.after) = (if next.is_some() { remaining } else { Some(0) }, next);
         Ok(Some(rows))

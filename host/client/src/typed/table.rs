@@ -130,7 +130,7 @@ impl<T: Column, Next> Select<Rows<T>, Next> {
         self
     }
 
-    /// Reads a historical state.
+    /// Reads a historical state, or one snapshot of the current state.
     pub fn at(self, at: ReadAt) -> Self {
         Self { at, ..self }
     }
@@ -138,12 +138,13 @@ impl<T: Column, Next> Select<Rows<T>, Next> {
     /// Returns the rows, fetching one page at a time. The stream ends after a failed request.
     pub fn stream(self) -> impl Stream<Item = Result<T, Error>> + Unpin {
         let Select { table, query, at, .. } = self;
-        let pages = stream::try_unfold((table, query), move |(table, mut query)| async move {
-            let (tables, name) = table.open()?;
-            let rows = tables.next_rows(name, &mut query, at).await?;
-            let rows = rows.map(|rows| stream::iter(rows.into_iter().map(convert)));
-            Ok::<_, Error>(rows.map(|rows| (rows, (table, query))))
-        });
+        let pages =
+            stream::try_unfold((table, query, at), |(table, mut query, mut at)| async move {
+                let (tables, name) = table.open()?;
+                let rows = tables.next_rows(name, &mut query, &mut at).await?;
+                let rows = rows.map(|rows| stream::iter(rows.into_iter().map(convert)));
+                Ok::<_, Error>(rows.map(|rows| (rows, (table, query, at))))
+            });
         Box::pin(pages.try_flatten())
     }
 
