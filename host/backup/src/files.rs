@@ -6,7 +6,7 @@
 //! was interrupted.
 
 use std::collections::BTreeSet;
-use std::fs::{File, TryLockError};
+use std::fs::{DirEntry, File, TryLockError};
 use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,7 +41,12 @@ pub struct Files {
     stream: Option<Arc<Mutex<Archive>>>,
 }
 
-type Archive = tar::Builder<Box<dyn Write + Send>>;
+/// A tar stream.
+struct Archive {
+    builder: tar::Builder<Box<dyn Write + Send>>,
+    /// The total size of the files in it.
+    file_bytes: u64,
+}
 
 /// A file open for writing.
 pub enum Sink {
@@ -57,18 +62,33 @@ impl Files {
 
     /// Streams completed files to `output` as a tar archive.
     pub fn streamed(self, output: impl Write + Send + 'static) -> Files {
-        let archive = Archive::new(Box::new(output));
+        let archive = Archive { builder: tar::Builder::new(Box::new(output)), file_bytes: 0 };
         Files { stream: Some(Arc::new(Mutex::new(archive))), ..self }
     }
 
     /// Moves a completed file into the tar stream, if the backup is being streamed.
     pub fn move_to_stream(&self, name: &str) -> Result<(), BackupError> {
         let Some(stream) = &self.stream else { return Ok(()) };
-        let mut stream = stream.lock();
-        let sent = stream.append_path_with_name(self.directory.join(name), name);
-        sent.and_then(|()| stream.get_mut().flush())
+        let Archive { builder, file_bytes } = &mut *stream.lock();
+        let path = self.directory.join(name);
+        *file_bytes += path.metadata().context(IoSnafu { what: "read", path: &path })?.len();
+        let sent = builder.append_path_with_name(path, name);
+        sent.and_then(|()| builder.get_mut().flush())
             .context(IoSnafu { what: "print", path: name })?;
         self.remove(name)
+    }
+
+    /// Returns the total size of the files in the tar stream, or else of those in the directory.
+    /// Subdirectories are not included.
+    pub fn file_bytes(&self) -> Result<u64, BackupError> {
+        if let Some(stream) = &self.stream {
+            return Ok(stream.lock().file_bytes);
+        }
+        let size = |entry: std::io::Result<DirEntry>| {
+            entry?.metadata().map(|it| if it.is_file() { it.len() } else { 0 })
+        };
+        let total = std::fs::read_dir(&self.directory).and_then(|files| files.map(size).sum());
+        total.context(IoSnafu { what: "read", path: &self.directory })
     }
 
     /// Returns the subdirectory `name`.

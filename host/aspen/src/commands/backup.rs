@@ -13,7 +13,7 @@ use aspen_client::{Client, Timestamp};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::commands::backup_bar::Bar;
+use crate::commands::backup_bar::{Bar, sizes};
 use crate::commands::from_node::FromNode;
 use crate::commands::metrics::check_metrics_file;
 use crate::commands::restore::Restore;
@@ -184,7 +184,7 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
              no longer be read; see `aspen cluster retention`"
         );
     }
-    bar.saved(options.json, &manifest, &manifest.functions.differences)
+    bar.saved(options.json, &files, &manifest, &manifest.functions.differences)
 }
 
 /// Returns the timestamp and the progress of an unfinished backup, if it has a complete shard.
@@ -211,7 +211,8 @@ async fn stream(client: &Client, options: &Backup) -> Result<(), Failure> {
     let (Totals { keys, bytes }, time) = (manifest.totals(), Timestamp::new(manifest.time));
     let hash = backup::RecordsHash::of_manifest(&manifest);
     let hash = hash.map(|hash| format!(", records hash {hash:.16}")).unwrap_or_default();
-    eprintln!("saved: {keys} keys, {}{hash}, as of {}", size(bytes), exact_time(time));
+    let sizes = sizes(bytes, Some(files.file_bytes()?));
+    eprintln!("saved: {keys} keys, {sizes}{hash}, as of {}", exact_time(time));
     Ok(())
 }
 

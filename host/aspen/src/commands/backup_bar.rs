@@ -9,13 +9,15 @@ use serde_json::json;
 
 use crate::failure::Failure;
 use crate::print::{emit, progress_bar, size};
-use aspen_backup::{Manifest, RecordsHash, Totals, format_ranges};
+use aspen_backup::{Files, Manifest, RecordsHash, Totals, format_ranges};
 
 /// A progress bar, shown on standard error only if it is a terminal.
 pub struct Bar {
     pub bar: ProgressBar,
     done: Mutex<Totals>,
     started: Instant,
+    /// The size of a new backup's files, which include its components.
+    file_bytes: Option<u64>,
 }
 
 impl Bar {
@@ -23,7 +25,7 @@ impl Bar {
         let bar = progress_bar("{spinner} {msg}");
         bar.set_message(format!("nothing {what} yet"));
         bar.enable_steady_tick(Duration::from_millis(100));
-        Bar { bar, done: Mutex::default(), started: Instant::now() }
+        Bar { bar, done: Mutex::default(), started: Instant::now(), file_bytes: None }
     }
 
     pub fn add(&self, Totals { keys, bytes }: Totals) {
@@ -42,7 +44,14 @@ impl Bar {
     }
 
     /// Prints the summary of a new backup.
-    pub fn saved(&self, json: bool, backup: &Manifest, warnings: &[String]) -> Result<(), Failure> {
+    pub fn saved(
+        mut self,
+        json: bool,
+        files: &Files,
+        backup: &Manifest,
+        warnings: &[String],
+    ) -> Result<(), Failure> {
+        self.file_bytes = Some(files.file_bytes()?);
         let time = Timestamp::new(backup.time);
         let hash = RecordsHash::of_manifest(backup);
         self.end("saved", json, backup.totals(), hash, &[(time, time)], warnings)
@@ -61,20 +70,26 @@ impl Bar {
         self.bar.finish_and_clear();
         differences.iter().for_each(|line| eprintln!("aspen: warning: {line}"));
         let seconds = self.started.elapsed().as_secs_f64();
-        let size = size(bytes);
+        let size = sizes(bytes, self.file_bytes);
         let moments = format_ranges(ranges);
         let short = hash.map(|hash| format!(", records hash {hash:.16}")).unwrap_or_default();
         let text =
             format!("{what}: {keys} keys, {size}{short}, as of {moments}, in {seconds:.1} s");
         let time = ranges.last().map_or(0, |(_, last)| last.get());
         let ranges: Vec<_> = ranges.iter().map(|(first, last)| [first.get(), last.get()]).collect();
-        emit(
-            as_json,
-            &text,
-            &json!({
-                "keys": keys, "bytes": bytes, "time": time, "ranges": ranges, "seconds": seconds,
-                "hash": hash.map(|hash| hash.to_string()), "differences": differences,
-            }),
-        )
+        let mut json = json!({
+            "keys": keys, "bytes": bytes, "time": time, "ranges": ranges, "seconds": seconds,
+            "hash": hash.map(|hash| hash.to_string()), "differences": differences,
+        });
+        if let Some(file_bytes) = self.file_bytes {
+            json["file_bytes"] = file_bytes.into();
+        }
+        emit(as_json, &text, &json)
     }
+}
+
+/// Formats the size of a backup's records, and that of its files.
+pub fn sizes(bytes: u64, file_bytes: Option<u64>) -> String {
+    let files = file_bytes.map(|it| format!(" ({} in files)", size(it)));
+    size(bytes) + &files.unwrap_or_default()
 }

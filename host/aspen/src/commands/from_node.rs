@@ -161,7 +161,7 @@ async fn save(
     }
     let differences = differences(&recovered);
     let manifest = save_recovered(&mut recovered, differences.clone(), files, |it| bar.add(it));
-    bar.saved(options.json, &manifest?, &differences)?;
+    bar.saved(options.json, files, &manifest?, &differences)?;
     if differences.is_empty() && !options.json {
         eprintln!(
             "the directories contain a quorum of every shard's replicas: no acknowledged write is \

@@ -149,27 +149,37 @@ fn process_backup_stream_contains_records_and_settings() {
     node.does("auth scope bank account/*");
     node.does("function timer set bank later open ada 7 --in 5h");
     [&spool, &backup].iter().for_each(|directory| std::fs::create_dir(directory).unwrap());
+    let mut summary = String::new();
     for (file, is_saved) in [("/dev/full", false), (&archive, true)] {
         let mut command = aspen(&node.dir);
         command.args(["backup", "-"]).env("TMPDIR", &spool);
         let done = command.stdout(std::fs::File::create(file).unwrap()).output().unwrap();
         assert_eq!(done.status.success(), is_saved, "{done:?}");
-        assert_eq!(String::from_utf8_lossy(&done.stderr).contains("records hash"), is_saved);
+        summary = String::from_utf8_lossy(&done.stderr).into();
+        assert_eq!(summary.contains("records hash"), is_saved);
         assert_eq!(std::fs::read_dir(&spool).unwrap().count(), 0);
     }
     node.fails(&format!("backup check {archive}"), 1, "extract the archive first");
     node.fails("backup - --json", 2, "cannot be combined with --json");
     let tar = Command::new("tar").args(["xvf", &archive, "-C", &backup]).output().unwrap();
     assert!(tar.status.success() && tar.stdout.ends_with(b"manifest.json\n"), "{tar:?}");
+    let kibibytes = file_bytes(&backup) as f64 / 1024.0;
+    assert!(summary.contains(&format!("({kibibytes:.1} KiB in files)")), "{kibibytes} {summary}");
 
     let data = Path::new(&data);
     let _server = restored(Path::new(&backup), data, &["--shards", "1"]);
     assert_eq!(ok(data, &["scan"]), node.does("scan"));
     assert_eq!(ok(data, &["auth", "quota"]), "k*  9 of 900 keys, 27 B; fullest shard 1%");
     assert!(ok(data, &["cluster", "retention"]).contains("7h"));
-    ok(data, &["backup", &node.file("again")]);
+    let saved = ok(data, &["backup", &node.file("again"), "--json"]);
+    let saved: serde_json::Value = serde_json::from_str(&saved).unwrap();
+    assert_eq!(saved["file_bytes"], file_bytes(&node.file("again")));
     let manifest = std::fs::read_to_string(node.file("again/manifest.json")).unwrap();
     assert!(manifest.contains("account/*") && manifest.contains("root"), "{manifest}");
+}
+
+fn file_bytes(directory: &str) -> u64 {
+    std::fs::read_dir(directory).unwrap().map(|it| it.unwrap().metadata().unwrap().len()).sum()
 }
 
 pub fn copy(from: &Path, to: &Path) {
