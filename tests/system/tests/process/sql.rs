@@ -50,7 +50,7 @@ fn reports(node: &Node, sql: &str, code: i32, words: &str) -> String {
 fn cost(node: &Node, sql: &str) -> (String, u64) {
     let (code, output, log) = node.run(&["--log", "aspen::commands=debug", "sql", "--csv", sql]);
     assert_eq!(code, 0, "{log}");
-    let read = log.rsplit_once("rows=").unwrap().1.trim().parse().unwrap();
+    let read = log.rsplit_once("rows=").unwrap().1.lines().next().unwrap().parse().unwrap();
     (output.lines().last().unwrap().into(), read)
 }
 
@@ -202,17 +202,29 @@ fn process_sql_is_exact_or_says_that_it_is_not() {
         format!("select count(*) from t where id = '{max}' and id > '{}'", max - 1),
         format!("select count(*) from t where id = '{max}' and length(id) = 20"),
         "select count(*) from t where id = printf('%020u', -1) and length(id) = 20".into(),
+        "select count(*) from t where id = '1844674407' || '3709551615' and id > 1e30".into(),
         "select count(*) - 1 from t a full join t b using (id) where a.price > 1000".into(),
         "select count(*) - 1 from t a join t b using (id) where a.price > 1000".into(),
     ] {
         assert_eq!(reports(&node, &sql, 0, "without quotes"), "1", "{sql}");
     }
+    let both = format!("select count(*) from t where id in ('{max}', '{}')", max - 1);
+    assert_eq!(cost(&node, &both), ("2".into(), 2));
+    let counts = "(select id, count(*) c from t group by id)";
+    let joined = format!("select c from t join {counts} x on x.id = t.id where t.id = 5");
+    assert_eq!(cost(&node, &joined), ("1".into(), 2));
+    let merged = format!(
+        "select count(*) from (select id from t where id = 5) full join \
+         (select '{max}' id union all select '{0}') using (id) where id = '{0}'",
+        max - 1
+    );
+    assert_eq!(reports(&node, &merged, 0, "without quotes"), "1");
     // Output that has been printed is not repeated.
     let block = "select hex(zeroblob(1 << 20))";
-    let late = format!("union all select id from t where price > 1000 and id <> '{max}'");
+    let late = "union all select id from t where price > 1000 and id <> printf('%020u', -1)";
     let printed = reports(&node, &format!("{block} {late}"), 0, "without quotes");
     assert_eq!(printed.split_once(' ').unwrap().1, (max - 1).to_string());
-    for late in [&late, "union all select id from t where price > 1000 and length(id) < 20"] {
+    for late in [late, "union all select id from t where price > 1000 and length(id) < 20"] {
         reports(&node, &format!("{block} from t where id = '5' {late}"), 2, "printed changed");
     }
     assert_eq!(reports(&node, "select count(*) from t where x is null", 0, "t.x has NaN"), "1");

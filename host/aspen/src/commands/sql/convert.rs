@@ -220,7 +220,7 @@ pub fn unsigned_text(number: u128) -> String {
 }
 
 /// The inverse of [`unsigned_text`] for integers above 2^63-1.
-fn parse_unsigned(text: &str) -> Option<u64> {
+pub fn parse_unsigned(text: &str) -> Option<u64> {
     let number = text.parse::<u64>().ok().filter(|it| i64::try_from(*it).is_err())?;
     (unsigned_text(number.into()) == text).then_some(number)
 }

@@ -178,7 +178,8 @@ impl Printer {
 fn changed() -> Failure {
     Failure::usage(
         "a value above 2^63-1 made the statement run again, and the rows that had been printed \
-         changed; compare u64 columns with numbers, without quotes, and add ORDER BY",
+         changed; add ORDER BY, compare u64 columns with numbers without quotes, and avoid \
+         random() and 'now'",
     )
 }
 

@@ -186,11 +186,16 @@ async fn run(
                 }
             }
             // An integer's affinity would round a `u64` that is text. The first such value stops
-            // the statement, which then runs without that affinity.
+            // the statement, which then runs without that affinity. A rounded literal would not
+            // narrow a scan, so a statement that has one starts without it.
+            let has_literal = has_u64(&relations) && tokens(&sql).iter().any(is_large_integer);
+            if has_literal {
+                context.expect_large_integers();
+            }
             let mut printer = None;
             let mut run = || execute(&context, &relations, &sql, (format, &bar), &mut printer);
             let mut result = run();
-            if context.has_large_integers() {
+            if context.has_large_integers() && !has_literal {
                 result = run();
             }
             result.inspect_err(|_| printer.iter().for_each(Printer::abandon))
@@ -217,6 +222,27 @@ async fn run(
     Ok(())
 }
 
+fn has_u64(relations: &[Relation]) -> bool {
+    relations.iter().any(|it| (0..it.fields().len()).any(|at| it.is_u64(at)))
+}
+
+fn is_large_integer(token: &Token<'_>) -> bool {
+    matches!(token, Token::Text(text) if convert::parse_unsigned(text).is_some())
+}
+
+/// Returns false if every text constant in a statement is one of its literals.
+fn may_compute_text(tokens: &[Token<'_>]) -> bool {
+    /// Keywords, and functions that return a number or one of their arguments.
+    const HARMLESS: &str = "all and as between by distinct else except exists filter from having \
+        in intersect is join not on or over select then union using values when where \
+        abs avg coalesce count ifnull max min round sum total";
+    tokens.windows(2).any(|pair| match pair {
+        [Token::Symbol("|" | "->"), _] => true,
+        [name, Token::Symbol("(")] => name.name().is_some() && !name.is(HARMLESS),
+        _ => false,
+    })
+}
+
 /// Runs SQLite, and continues the output of any earlier run. Blocks.
 fn execute(
     context: &Arc<Context>,
@@ -236,14 +262,12 @@ fn execute(
     })?;
     let tokens = tokens(sql);
     let subqueries = Subqueries::of(&tokens);
-    let has_u64 = |it: &Relation| (0..it.fields().len()).any(|at| it.is_u64(at));
-    if relations.iter().any(has_u64) {
-        vtab::disable_constant_propagation(&database);
-    }
     if context.has_large_integers() {
-        let warning = "this statement read a value above 2^63-1, so a smaller value of a u64 \
-                       column is less than any text; compare it with a number, without quotes";
+        let warning = "this statement has a value above 2^63-1, so a smaller value of a u64 column \
+                       is less than any text; compare it with a number, without quotes";
         context.warn(warning.into());
+    } else if has_u64(relations) && may_compute_text(&tokens) {
+        vtab::disable_constant_propagation(&database);
     }
     let source = |relation| Arc::new(Source::new(relation, context.clone()));
     let sources = Vec::from_iter(relations.iter().cloned().map(source));
