@@ -417,3 +417,29 @@ async fn cluster_scan_of_an_embedded_store_spans_its_shards() {
     assert!(aspen_node::open_sharded(dir.path().join("new"), 300).await.is_err());
     store.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_scan_that_fails_on_one_shard_holds_no_view_on_the_others() {
+    let (cluster, client) = cluster(4).await;
+    let write = TransactionBuilder::new().write("{a}", "v").build().unwrap();
+    let past = ScanOptions::default().at(ReadAt::Time(client.commit(write).await.unwrap().time));
+    let mut open = vec![];
+    for _ in 0..16 {
+        open.push(client.scan(KeyRange::prefix("{a}"), past).await.unwrap());
+    }
+    let hasty = aspen_client::Options::default().timeout(Duration::from_millis(500));
+    let hasty = cluster.client_with(hasty).await;
+    let error = hasty.scan_all(.., past).await.unwrap_err();
+    assert!(error.to_string().contains("too many consistent scans"), "{error}");
+    let mut views = 0;
+    for server in cluster.servers.iter().flatten() {
+        for shard in 0..4 {
+            views += server.node().held(ShardId::new(shard)).await.map_or(0, |held| held.views);
+        }
+    }
+    assert_eq!(views, 16);
+    drop(open);
+    hasty.close().await;
+    client.close().await;
+    cluster.stop().await;
+}

@@ -13,7 +13,7 @@ use aspen_core::sync::Mutex;
 use aspen_core::view::{At, Page};
 use aspen_net::PeerAddr;
 use aspen_protocol::{ErrorReply, ScanRequest, TypedRequest, ViewInfo, request};
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -85,11 +85,24 @@ impl OpenView {
         if shards.len() > 1 && matches!(at, At::Revision(_)) {
             return Err(Error::revision_spans_shards());
         }
-        let open = async |shard: &ShardId| -> Result<_, Error> {
-            Ok((*shard, Holder::open_historical(client, *shard, range, at).await?))
-        };
-        let holders = try_join_all(shards.iter().map(open)).await?;
-        Self::new(client, shards, holders.into_iter().collect(), Some((range.clone(), at)))
+        let (client, range, shards) = (client.clone(), range.clone(), shards.to_vec());
+        // A task of its own closes the views that were opened, if one fails or the scan is dropped.
+        let opened = tokio::spawn(async move {
+            let open = |shard: &ShardId| Holder::open_historical(&client, *shard, &range, at);
+            let results = join_all(shards.iter().map(open)).await;
+            let (mut holders, mut failure) = (BTreeMap::new(), None);
+            for (shard, result) in shards.iter().zip(results) {
+                match result {
+                    Ok(holder) => drop(holders.insert(*shard, holder)),
+                    Err(error) => failure = failure.or(Some(error)),
+                }
+            }
+            let view = Self::new(&client, &[], holders, Some((range, at)))?;
+            let Some(error) = failure else { return Ok(view) };
+            view.close().await;
+            Err(error)
+        });
+        opened.await.map_err(|_| Error::protocol())?
     }
 
     fn new(
