@@ -34,6 +34,9 @@ use crate::watch::{Watch, WatchFrom, WatchOptions};
 /// Maximum number of rows in a page of an index. They are fetched concurrently.
 pub(super) const INDEX_PAGE_ROWS: usize = 128;
 
+/// The key of a row, and its record if it exists.
+type StoredRow = (Vec<u8>, Option<Record>);
+
 /// A row of a table.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
@@ -313,15 +316,53 @@ impl Tables<'_> {
             .last()
             .filter(|_| more)
             .map(|last| layout::cursor(&resolved.prefix, last.key.as_bytes()));
+        let index = resolved.index.as_ref();
+        let stored = match index {
+            Some(_) => Box::pin(self.pointed(table, &items, at)).await?,
+            None => {
+                items.iter().map(|it| (it.key.as_bytes().into(), Some(it.record.clone()))).collect()
+            }
+        };
+        let mut reads = items.iter().zip(stored).peekable();
         let mut rows = vec![];
-        // Concurrent gets share messages, but each historical read holds one of a shard's few
-        // views.
-        for items in items.chunks(if at.historical().is_some() { 1 } else { INDEX_PAGE_ROWS }) {
-            let index = resolved.index.as_ref();
-            let reads: Vec<_> = items.iter().map(|it| self.row_of(table, index, it, at)).collect();
+        // During a migration, a row needs another get. Concurrent gets share messages, but each
+        // historical one holds one of a shard's few views.
+        let concurrency = if at.historical().is_some() { 1 } else { INDEX_PAGE_ROWS };
+        while reads.peek().is_some() {
+            let read = |(item, stored)| self.row_of(table, index, item, stored, at);
+            let reads = Vec::from_iter(reads.by_ref().take(concurrency).map(read));
             rows.extend(try_join_all(reads).await?.into_iter().flatten());
         }
         Ok(RowPage { rows, next })
+    }
+
+    /// Reads the rows that a page of index entries points to.
+    async fn pointed(
+        self,
+        table: &Descriptor,
+        entries: &[Item],
+        at: ReadAt,
+    ) -> Result<Vec<StoredRow>, Error> {
+        let key = |entry: &Item| layout::pointed_key(&table.name, entry.record.value.as_bytes());
+        let keys = Vec::from_iter(entries.iter().map(key));
+        let Some((first, last)) = keys.iter().min().zip(keys.iter().max()) else {
+            return Ok(vec![]);
+        };
+        let mut records = vec![];
+        if at.historical().is_none() {
+            let reads = Vec::from_iter(keys.iter().map(|key| self.client.get_at(key, at)));
+            records = try_join_all(reads).await?;
+        } else {
+            // The gets share a view, unless the client may not read the keys between them.
+            let range = KeyRange::from(first.clone()..[last, &[0][..]].concat());
+            let snapshot = self.client.snapshot(std::slice::from_ref(&range), at).await?;
+            for keys in keys.chunks(if snapshot.has_view(&range) { INDEX_PAGE_ROWS } else { 1 }) {
+                let reads = Vec::from_iter(keys.iter().map(|key| snapshot.get(key)));
+                records.extend(try_join_all(reads).await?);
+            }
+            snapshot.close().await;
+        }
+        Ok(keys.into_iter().zip(records).collect())
     }
 
     /// Returns the next rows of a scan and advances `query` past them; `None` at the end.
@@ -450,14 +491,9 @@ impl Tables<'_> {
         table: &Descriptor,
         index: Option<&IndexDescriptor>,
         item: &Item,
+        (key, record): StoredRow,
         at: ReadAt,
     ) -> Result<Option<Row>, Error> {
-        let mut key = item.key.as_bytes().to_vec();
-        let mut record = Some(item.record.clone());
-        if index.is_some() {
-            key = layout::pointed_key(&table.name, item.record.value.as_bytes());
-            record = Box::pin(self.client.get_at(&key, at)).await?;
-        }
         let Some(record) = self.current(table, &key, record, at).await? else { return Ok(None) };
         let stored = record.value.as_bytes();
         if let Some(index) = index
