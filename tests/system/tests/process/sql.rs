@@ -195,7 +195,16 @@ fn process_sql_is_exact_or_says_that_it_is_not() {
         reports(&node, &format!("select count(*) from t where id = '{max}'"), 0, "2^63"),
         "1"
     );
-    reports(&node, &format!("select count(*) from t where id = {max}"), 0, "above 2^63-1");
+    for (condition, remedy) in [
+        (format!("id = {max}"), format!("write '{max}'")),
+        ("id + 0 > 9999999999999999999".into(), "write '09999999999999999999'".into()),
+        ("id > '9999999999999999999'".into(), "as '09999999999999999999'".into()),
+    ] {
+        reports(&node, &format!("select count(*) from t where {condition}"), 2, &remedy);
+    }
+    let large = "select count(*) from t where id > '09999999999999999999'";
+    assert_eq!(reports(&node, large, 0, "above 2^63-1"), "2");
+    reports(&node, "select sum(id) from t", 2, "exceeds 64 bits");
     for sql in [
         format!("select count(*) from t where id in ('{max}', 2000)"),
         format!("select count(*) from t where id > '{}'", max - 1),

@@ -94,7 +94,7 @@ impl Source {
         let mut values = vec![];
         let mut known = vec![];
         for (condition @ (comparison, column), argument) in plan.conditions.iter().zip(arguments) {
-            self.columns.check_comparison(*column, *argument);
+            self.columns.check_comparison(*column, *argument)?;
             values.push(
                 match relation.operand(*column, *argument, *comparison == Comparison::Equal) {
                     Operand::Never => return Ok(Rows::default()),
@@ -248,8 +248,8 @@ impl Columns {
                     return Err(Failure::other("the statement must run again"));
                 }
                 self.context.warn(format!(
-                    "{} has values above 2^63-1, which are text with 20 digits in SQL; compare \
-                     them with such text; {EXACT_ALTERNATIVE}",
+                    "{} has values above 2^63-1, which are text with 20 digits in SQL; \
+                     {EXACT_ALTERNATIVE}",
                     name()
                 ));
                 read(unsigned_text(number).as_str().into())
@@ -268,14 +268,25 @@ impl Columns {
         })
     }
 
-    /// Warns if a column is compared with a value of the wrong kind.
-    pub fn check_comparison(&self, column: usize, value: ValueRef<'_>) {
+    /// Warns if a column is compared with a value of the wrong kind. Fails if that value is a large
+    /// `u64` without its leading zero.
+    pub fn check_comparison(&self, column: usize, value: ValueRef<'_>) -> Result<(), Failure> {
+        if self.relation.is_u64(column)
+            && let Ok(text) = value.as_str()
+            && let Some(number) = convert::parse_unsigned(&format!("0{text}"))
+        {
+            return Err(Failure::usage(format!(
+                "a u64 above 2^63-1 is text with 20 digits; write '{text}' as '{}'",
+                unsigned_text(number.into())
+            )));
+        }
         if let Some(field) = self.relation.fields().get(column)
             && let Some(kind) = convert::mismatch(&field.ty, value)
         {
             let name = format!("{}.{}", self.relation.name(), field.name);
             self.context.warn(format!("a comparison may not match: {name} is {kind}"));
         }
+        Ok(())
     }
 
     /// Returns the largest magnitude of the integers that have been read from a column.

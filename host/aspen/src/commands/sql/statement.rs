@@ -230,6 +230,19 @@ fn is_large_integer(token: &Token<'_>) -> bool {
     matches!(token, Token::Text(text) if convert::parse_unsigned(text).is_some())
 }
 
+/// Refuses an integer that SQLite would turn into a real, which is less than any large `u64`.
+fn refuse_large_number(token: &Token<'_>) -> Result<(), Failure> {
+    let Token::Number(text) = token else { return Ok(()) };
+    match text.replace('_', "").parse::<u128>() {
+        Ok(number) if i64::try_from(number).is_err() => Err(Failure::usage(format!(
+            "SQLite has no integers above 2^63-1; write '{}' to compare it with a u64 column, or \
+             {number}.0 for a float",
+            convert::unsigned_text(number.min(u128::from(u64::MAX) + 1))
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Returns false if every text constant in a statement is one of its literals.
 fn may_compute_text(tokens: &[Token<'_>]) -> bool {
     /// Keywords, and functions that return a number or one of their arguments.
@@ -263,8 +276,9 @@ fn execute(
     let tokens = tokens(sql);
     let subqueries = Subqueries::of(&tokens);
     if context.has_large_integers() {
-        let warning = "this statement has a value above 2^63-1, so a smaller value of a u64 column \
-                       is less than any text; compare it with a number, without quotes";
+        tokens.iter().try_for_each(refuse_large_number)?;
+        let warning = "this statement has a value above 2^63-1; write a u64 constant without \
+                       quotes up to that value, and like '09223372036854775808' above it";
         context.warn(warning.into());
     } else if has_u64(relations) && may_compute_text(&tokens) {
         vtab::disable_constant_propagation(&database);
@@ -274,10 +288,10 @@ fn execute(
     sources.iter().try_for_each(|source| vtab::register(&database, source.clone(), subqueries))?;
     let named =
         named_columns(&tokens, &sources).into_values().fold(Estimate::default(), Estimate::or);
-    if named.is_decimal {
+    if named.is_decimal || context.has_large_integers() {
         sum::register(&database, context.clone(), named.is_float)?;
     }
-    let mut statement = database.prepare(sql)?;
+    let mut statement = database.prepare(sql).map_err(|error| context.cause(error.into()))?;
     if statement.is_explain() == QUERY_PLAN && format == Format::Table {
         return print_plan(&mut statement);
     }

@@ -1,4 +1,4 @@
-//! An exact `sum`, which replaces SQLite's in statements that use decimal columns.
+//! An exact `sum`, which replaces SQLite's in statements that use decimals or large `u64` values.
 //!
 //! A decimal reaches SQLite as the nearest float, from which its digits can be recovered.
 //! Guarantees that the sum of such values is exact, or that there is a warning.
@@ -11,7 +11,7 @@ use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Result};
 
 use super::context::{Context, EXACT_ALTERNATIVE};
-use super::convert::{FLOAT_DIGITS, to_decimal, to_float};
+use super::convert::{FLOAT_DIGITS, parse_unsigned, to_decimal, to_float};
 use crate::failure::Failure;
 
 /// Replaces `sum`. `has_floats` is true if the statement also uses float columns.
@@ -77,6 +77,9 @@ impl Sum {
         let mut value = call.get_raw(0);
         if let ValueRef::Text(text) = value {
             let text = String::from_utf8_lossy(text);
+            if parse_unsigned(&text).is_some() {
+                return Err(self.overflow());
+            }
             let real = || text.trim().parse().map(ValueRef::Real).unwrap_or(ValueRef::Blob(&[]));
             value = text.trim().parse().map_or_else(|_| real(), ValueRef::Integer);
         }
@@ -105,6 +108,11 @@ impl Sum {
         Ok(())
     }
 
+    fn overflow(&self) -> rusqlite::Error {
+        let message = format!("an integer exceeds 64 bits; {EXACT_ALTERNATIVE}");
+        self.context.fail(Failure::usage(message))
+    }
+
     fn result(&self, total: Total) -> Result<Value> {
         let nearest = || total.text().parse().unwrap_or(f64::NAN);
         if total.values == 0 {
@@ -115,10 +123,8 @@ impl Sum {
             }
             return Ok(Value::Real(total.float + total.error + nearest()));
         } else if total.reals == 0 {
-            let overflow =
-                || Failure::usage(format!("an integer exceeds 64 bits; {EXACT_ALTERNATIVE}"));
             let sum = i64::try_from(total.mantissa / 10_i128.pow(total.scale));
-            return sum.map(Value::Integer).map_err(|_| self.context.fail(overflow()));
+            return sum.map(Value::Integer).map_err(|_| self.overflow());
         } else if let Some(sum) = to_float(total.mantissa, total.scale) {
             return Ok(Value::Real(sum));
         }

@@ -87,7 +87,9 @@ unsafe impl VTab for Table {
     fn best_index(&self, info: &mut IndexInfo) -> Result<bool> {
         for (number, constraint) in info.constraints().enumerate() {
             if let Some(value) = info.rhs_value(number)?.filter(|_| is_comparison(&constraint)) {
-                self.source.columns.check_comparison(constraint.column() as usize, value);
+                let columns = &self.source.columns;
+                let checked = columns.check_comparison(constraint.column() as usize, value);
+                checked.map_err(|failure| columns.context.fail(failure))?;
             }
         }
         let plan = Plan::choose(&self.source.columns.relation, self.subqueries, info)?;
