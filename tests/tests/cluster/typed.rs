@@ -278,8 +278,7 @@ async fn check_selections(client: &Client, time: Timestamp) {
     assert_eq!(ids(table.scan().eq(-1).range(3..=4).all().await), [3, 4]);
     assert_eq!(table.get(-1, 300, before).await.unwrap().unwrap().unregistered, 9);
     assert_eq!(table.aspen().at(before).total().await.unwrap().count, 301);
-    let snapshot = second().at(ReadAt::Snapshot).all().await;
-    assert_eq!(snapshot.unwrap_err().kind(), ErrorKind::InvalidArgument);
+    assert_eq!(ids(second().at(ReadAt::Snapshot).all().await), Vec::from_iter(1..300));
 }
 
 async fn check_watches(client: &Client, time: Timestamp) {
