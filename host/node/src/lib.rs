@@ -23,8 +23,8 @@
 //! - `reshard`: changing the number of shards
 //! - `monitoring`: status, metrics and request logs
 //! - `writes`: validating and proposing client commands
-//! - `idempotency`: the ownership and expiry of idempotency keys
-//! - `lease_expiry`: the entries that expire leases
+//! - `idempotency`: the ownership of idempotency keys
+//! - `expiry`: the entries that expire leases and idempotency keys
 //! - `node`: startup, shutdown, request dispatch and the embedded store
 //! - `offline`: checks, replay and quorum-loss recovery for stopped nodes
 //!
@@ -60,7 +60,7 @@ mod reshard;
 mod monitoring;
 mod writes;
 mod idempotency;
-mod lease_expiry;
+mod expiry;
 mod node;
 mod offline;
 

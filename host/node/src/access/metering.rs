@@ -10,34 +10,26 @@ use std::sync::{Arc, Weak};
 
 use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, Owner, ShardId};
-use tokio::time::{Instant, sleep_until};
 
-use crate::access::control::AccessControl;
 use crate::access::grants::Grants;
 use crate::limits::METERING_INTERVAL;
 use crate::replica::Replica;
-use crate::replication::ShardJobs;
+use crate::replication::{LocalNode, PeriodicWork};
 
 /// Updates the shards that this node leads, until the node is dropped.
-pub async fn replicate_budgets(access: Weak<AccessControl>) {
-    let mut jobs = ShardJobs::default();
-    let mut next = Instant::now();
-    loop {
-        tokio::select! {
-            biased;
-            Some((_, ())) = jobs.next() => continue,
-            () = sleep_until(next) => next = Instant::now() + METERING_INTERVAL,
-        }
-        let Some(access) = access.upgrade() else { return };
-        if access.grants.epoch() == 0 {
+pub async fn replicate_budgets(node: Weak<LocalNode>, grants: Arc<Grants>) {
+    let mut work = PeriodicWork::new(node, METERING_INTERVAL).starting_now();
+    while let Some(node) = work.next_pass().await {
+        // Without an access list there are no tenants.
+        if grants.epoch() == 0 {
             continue;
         }
-        let budgets = Arc::new(access.grants.tenant_budgets());
-        for replica in access.node.replicas().filter(|it| it.id != ShardId::SYSTEM) {
-            if access.node.serves(replica.id) && !jobs.is_busy(replica.id) {
-                jobs.start(replica.id, update(replica, access.grants.clone(), budgets.clone()));
-            }
-        }
+        let budgets = Arc::new(grants.tenant_budgets());
+        work.start(
+            &node,
+            |replica| replica.id != ShardId::SYSTEM && node.serves(replica.id),
+            |replica| update(replica, grants.clone(), budgets.clone()),
+        );
     }
 }
 

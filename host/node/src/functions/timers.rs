@@ -35,7 +35,7 @@ use crate::limits::{
     TIMER_LOOKAHEAD_MS, TIMER_REWIND_INTERVAL,
 };
 use crate::replica::{Replica, failed};
-use crate::replication::{LocalNode, ShardJobs, synced_leader};
+use crate::replication::{LocalNode, PeriodicWork, synced_leader};
 
 /// A leader's position in a shard's timers. It only avoids reads.
 #[derive(Default)]
@@ -77,40 +77,31 @@ struct Payers {
 }
 
 /// Fires the timers of the shards that this node leads, until the node is dropped.
-pub async fn fire_timers(weak: Weak<FunctionRunner>) {
-    let (mut jobs, mut known) = (ShardJobs::default(), BTreeMap::<ShardId, Progress>::new());
-    let mut next = Instant::now() + EXPIRY_CHECK_INTERVAL;
-    loop {
-        tokio::select! {
-            biased;
-            Some((shard, progress)) = jobs.next() => {
-                known.insert(shard, progress);
-                continue;
-            }
-            () = tokio::time::sleep_until(next) => {}
-        }
-        let Some(runner) = weak.upgrade() else { return };
-        let node = &runner.node;
-        let shards = u32::from(node.router().shards());
-        next = Instant::now() + EXPIRY_CHECK_INTERVAL.max(EXPIRY_CHECK_SHARE * shards);
-        for replica in node.replicas().filter(|replica| node.serves(replica.id)) {
-            let shard = replica.id;
-            if shard != ShardId::SYSTEM
-                && !jobs.is_busy(shard)
-                && !known.entry(shard).or_default().is_idle(&replica)
-            {
-                let weak = weak.clone();
-                let mut progress = known.remove(&shard).unwrap_or_default();
-                jobs.start(shard, async move {
-                    if !progress.is_still_idle(&replica).await {
-                        // After a failure, this leader or the next one tries again.
-                        drain(&weak, &replica, &mut progress).await;
-                    }
-                    progress
-                });
-            }
-        }
+pub async fn fire_timers(node: Weak<LocalNode>, runner: Weak<FunctionRunner>) {
+    let mut work = PeriodicWork::<Progress>::new(node, EXPIRY_CHECK_INTERVAL)
+        .at_least_per_shard(EXPIRY_CHECK_SHARE);
+    while let Some(node) = work.next_pass().await {
+        work.start_with_state(
+            &node,
+            |replica, progress| {
+                let shard = replica.id;
+                shard != ShardId::SYSTEM && node.serves(shard) && !progress.is_idle(replica)
+            },
+            |replica, progress| fire_due(runner.clone(), replica, progress),
+        );
     }
+}
+
+async fn fire_due(
+    runner: Weak<FunctionRunner>,
+    replica: Arc<Replica>,
+    mut progress: Progress,
+) -> Progress {
+    if !progress.is_still_idle(&replica).await {
+        // After a failure, this leader or the next one tries again.
+        drain(&runner, &replica, &mut progress).await;
+    }
+    progress
 }
 
 impl Progress {

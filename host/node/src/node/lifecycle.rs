@@ -384,7 +384,7 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     let weak = || Arc::downgrade(node);
     tasks.spawn(placement::follow(weak()));
     tasks.spawn(access::follow(weak(), Arc::downgrade(access)));
-    tasks.spawn(access::replicate_budgets(Arc::downgrade(access)));
+    tasks.spawn(access::replicate_budgets(weak(), access.grants.clone()));
     tasks.spawn(audit::flush_denials(Arc::downgrade(access), access.audit_queue.clone()));
     tasks.spawn(placement::reconcile(weak()));
     tasks.spawn(crate::reshard::run(weak()));
@@ -392,9 +392,8 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(replication::measure_round_trips(weak(), heartbeat));
     tasks.spawn(replication::replicate_round_trip(weak(), heartbeat));
     tasks.spawn(replication::compare_clocks(weak()));
-    tasks.spawn(crate::lease_expiry::expire(weak()));
-    tasks.spawn(crate::idempotency::expire(weak()));
-    tasks.spawn(functions::fire_timers(Arc::downgrade(runner)));
+    tasks.spawn(crate::expiry::expire(weak()));
+    tasks.spawn(functions::fire_timers(weak(), Arc::downgrade(runner)));
     tasks.spawn(runner.scheduler.clone().run(weak()));
     tasks.spawn(cross_shard::sweep(weak(), attempts.clone()));
     tasks.spawn(replication::check_digests(weak(), timing.digest_check));

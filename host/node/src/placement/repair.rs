@@ -14,23 +14,17 @@ use tokio::time::sleep;
 use crate::limits::{REPAIR_INTERVAL, REPAIR_RETRY, SCRUB_DELAY, SCRUB_PAUSE};
 use crate::placement::host::open_replica;
 use crate::replica::failed;
-use crate::replication::{LocalNode, ShardJobs};
+use crate::replication::{LocalNode, PeriodicWork};
 
 /// Reopens corrupt replicas until the node is dropped.
 pub async fn repair_replicas(node: Weak<LocalNode>) {
-    let mut jobs = ShardJobs::default();
-    loop {
-        tokio::select! {
-            biased;
-            Some((_, ())) = jobs.next() => continue,
-            () = sleep(REPAIR_INTERVAL) => {}
-        }
-        let Some(node) = node.upgrade() else { return };
-        for replica in node.replicas().filter(|replica| replica.reader.is_corrupt()) {
-            if !jobs.is_busy(replica.id) {
-                jobs.start(replica.id, repair(node.clone(), replica.id));
-            }
-        }
+    let mut work = PeriodicWork::new(node, REPAIR_INTERVAL);
+    while let Some(node) = work.next_pass().await {
+        work.start(
+            &node,
+            |replica| replica.reader.is_corrupt(),
+            |replica| repair(node.clone(), replica.id),
+        );
     }
 }
 

@@ -10,7 +10,7 @@
 //! has halted raises no alarm, so the others continue without it. The system group is exempt, so
 //! nodes can still be added and removed. Out of scope: reclaiming space (`compaction.rs`).
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, NodeId, ShardId};
@@ -19,40 +19,48 @@ use aspen_core::transaction::{Operation, Transact, WriteOp};
 use aspen_protocol::SpaceStatus;
 use aspen_store::DiskSpace;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{Instant, sleep_until};
 
 use crate::limits::{ALARM_WRITE_BYTES_MAX, SPACE_CHECK_INTERVAL};
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
-use crate::replication::tasks::ShardJobs;
+use crate::replication::periodic::PeriodicWork;
 
 /// Measures the disk and updates the alarm of the shards that this node leads, until it is dropped.
 pub async fn monitor_space(node: Weak<LocalNode>) {
-    let mut jobs = ShardJobs::default();
-    let mut next = Instant::now();
-    loop {
-        tokio::select! {
-            biased;
-            Some((_, ())) = jobs.next() => continue,
-            () = sleep_until(next) => next = Instant::now() + SPACE_CHECK_INTERVAL,
-        }
-        let Some(node) = node.upgrade() else { return };
+    let mut work = PeriodicWork::new(node, SPACE_CHECK_INTERVAL).starting_now();
+    while let Some(node) = work.next_pass().await {
         measure(&node);
         let is_running = node.disk_failure().is_none();
         node.space.report(node.id(), node.space.status().is_alarmed && is_running);
-        for replica in node.replicas().filter(|replica| replica.id != ShardId::SYSTEM) {
-            let shard = replica.id;
-            let members = replica.raft.metrics().borrow_watched().membership_config.clone();
-            let voters = members.membership().voter_ids().map(NodeId::new);
-            let wanted = node.space.shard_alarm(is_raised(&replica), voters);
-            let is_due = wanted != is_raised(&replica) && !jobs.is_busy(shard);
-            if is_due && node.serves(shard) && replica.has_quorum() {
-                let entry = replica.encoded_entry(Caller::LOCAL, None, Command::SpaceAlarm(wanted));
-                // After a failure, this leader or the next one tries again.
-                jobs.start(shard, async move { drop(replica.propose(entry).await) });
-            }
-        }
+        work.start(
+            &node,
+            |replica| must_toggle(&node, replica),
+            |replica| {
+                let wanted = is_wanted(&node, &replica);
+                propose_alarm(replica, wanted)
+            },
+        );
     }
+}
+
+/// Returns true if a shard's alarm disagrees with its voters' disks, and this node can change it.
+fn must_toggle(node: &LocalNode, replica: &Replica) -> bool {
+    replica.id != ShardId::SYSTEM
+        && is_wanted(node, replica) != is_raised(replica)
+        && node.serves(replica.id)
+        && replica.has_quorum()
+}
+
+fn is_wanted(node: &LocalNode, replica: &Replica) -> bool {
+    let members = replica.raft.metrics().borrow_watched().membership_config.clone();
+    let voters = members.membership().voter_ids().map(NodeId::new);
+    node.space.shard_alarm(is_raised(replica), voters)
+}
+
+async fn propose_alarm(replica: Arc<Replica>, is_raised: bool) {
+    let entry = replica.encoded_entry(Caller::LOCAL, None, Command::SpaceAlarm(is_raised));
+    // After a failure, this leader or the next one tries again.
+    let _ = replica.propose(entry).await;
 }
 
 /// Under the alarm, replaces a large write with its refusal, so that it does not fill the log. The

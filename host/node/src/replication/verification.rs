@@ -5,7 +5,6 @@
 //! entry. Out of scope: computing a state's hash (`aspen-store`), and collecting the replicas'
 //! hashes to check that they are equal (`aspen-client`).
 
-use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -14,14 +13,13 @@ use aspen_core::ids::{Caller, LogIndex, ShardId};
 use aspen_core::state::Verification;
 use aspen_net::PeerId;
 use aspen_protocol::ErrorReply;
-use tokio::time::{Instant, sleep_until};
 
 use crate::limits::DIGESTS_PER_REQUEST_MAX;
 use crate::peer::{DigestReply, PeerError};
 use crate::replica::{DigestCheck, Replica};
 use crate::replication::local_node::LocalNode;
+use crate::replication::periodic::PeriodicWork;
 use crate::replication::routing::local_leader;
-use crate::replication::tasks::ShardJobs;
 
 /// Proposes the entry that makes every replica hash its state.
 pub async fn start_verification(
@@ -61,40 +59,25 @@ pub fn verification(
 /// Guarantees that a slow shard does not delay the others. One timer drives all comparisons, and
 /// idle shards are skipped. See `replica/digest_check.rs` for the comparison.
 pub async fn check_digests(node: Weak<LocalNode>, every: Duration) {
-    // The checks that are not currently running.
-    let mut idle_checks: BTreeMap<ShardId, DigestCheck> = BTreeMap::new();
-    let mut jobs = ShardJobs::default();
-    let mut next = Instant::now() + every;
-    loop {
-        tokio::select! {
-            biased;
-            Some((shard, check)) = jobs.next() => {
-                idle_checks.insert(shard, check);
-                continue;
-            }
-            () = sleep_until(next) => next = Instant::now() + every,
-        }
-        let Some(node) = node.upgrade() else { return };
+    let mut work = PeriodicWork::new(node, every);
+    while let Some(node) = work.next_pass().await {
         for replica in node.replicas() {
             replica.outgoing.expire();
-            if jobs.is_busy(replica.id) {
-                continue;
-            }
-            let mut check = idle_checks.remove(&replica.id).unwrap_or_default();
-            // A repair replaces the state that the check has seen.
-            if replica.reader.failed().is_some() {
-                continue;
-            }
-            if check.is_settled(&replica) {
-                idle_checks.insert(replica.id, check);
-                continue;
-            }
-            jobs.start(replica.id, async move {
-                check.run(&replica).await;
-                check
-            });
         }
+        work.start_with_state(&node, needs_check, |replica, mut check| async move {
+            check.run(&replica).await;
+            check
+        });
     }
+}
+
+fn needs_check(replica: &Replica, check: &mut DigestCheck) -> bool {
+    if replica.reader.failed().is_some() {
+        // A repair replaces the state that the check has seen.
+        *check = DigestCheck::default();
+        return false;
+    }
+    !check.is_settled(replica)
 }
 
 /// Returns the digests that a peer requested from a replica. A failed replica reports no digests.
