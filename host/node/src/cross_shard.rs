@@ -8,7 +8,7 @@
 //!
 //! `aspen_core::cross_shard::Coordinator` defines the protocol; this module adds messaging, waits
 //! and cleanup. `driver.rs` drives one attempt, `participant.rs` serves its steps, `locks.rs` waits
-//! for locks, and `sweep.rs` finds abandoned attempts. Out of scope: forming groups (`functions`).
+//! for locks, and `sweep.rs` finds abandoned attempts. Out of scope: groups (`group_commit`).
 
 mod attempts;
 mod driver;

@@ -1,16 +1,14 @@
-//! Functions: uploads, scheduling, queries, cross-shard calls and timers.
+//! Functions: uploads, scheduling and queries.
 //!
 //! [`FunctionRunner`] runs functions outside apply. Out of scope: single-shard calls, which are
-//! proposed like any other write (`writes.rs`), and the engine (`aspen-functions`).
+//! proposed like any other write (`writes.rs`), committing cross-shard calls (`group_commit`), and
+//! the engine (`aspen-functions`).
 
 mod compile_ahead;
 mod components;
-mod cross_shard_call;
 mod cross_shard_query;
 mod dependencies;
 mod descriptor_cache;
-mod group_commit;
-mod group_queues;
 mod guest_threads;
 mod manifest_cache;
 mod query;
@@ -19,17 +17,17 @@ mod runner;
 mod scheduler;
 mod seeds;
 mod shard_reads;
-mod timers;
 
 pub use compile_ahead::{check_staged, compile, compile_everywhere};
 pub use components::{
     aliases, call_log, call_logs, component_part, describe, history, statistics, switch_profile,
 };
-pub use cross_shard_call::{call_cross_shard, transact_cross_shard};
 pub use dependencies::Dependencies;
 pub use manifest_cache::ManifestCache;
 pub use query::{query, query_batch, query_historical, query_tracked, respond};
 pub use replay_call::replay_call;
 pub use runner::FunctionRunner;
-pub use scheduler::{Estimate, Executor, Permit, Scheduler};
-pub use timers::{fire_timers, timers};
+pub use scheduler::{Estimate, Executor, Permit, Scheduler, is_preempted};
+pub use shard_reads::{
+    ReadState, Revisions, ShardReads, cost_of, report_of, resolve_local, with_shards,
+};

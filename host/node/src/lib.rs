@@ -17,7 +17,9 @@
 //! - `cross_shard`: two-phase commit
 //! - `reads`: gets, scans, watches and views
 //! - `access`: RBAC, budgets and the audit log
-//! - `functions`: uploads, scheduling, queries and timers
+//! - `functions`: uploads, scheduling and queries
+//! - `group_commit`: cross-shard transactions and calls, from the request to its outcome
+//! - `timers`: firing and listing timers
 //! - `live`: live queries
 //! - `jobs`: schema changes that run in the background
 //! - `reshard`: changing the number of shards
@@ -54,6 +56,8 @@ mod cross_shard;
 mod reads;
 mod access;
 mod functions;
+mod group_commit;
+mod timers;
 mod live;
 mod jobs;
 mod reshard;

@@ -2,13 +2,14 @@
 //!
 //! Guarantees that these functions delay only each other, and that they share the threads fairly.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aspen_core::function::{
     Call, CallEndKind, CallInput, CallReport, CallResult, Functions, Manifest,
 };
-use aspen_core::ids::{Caller, ComponentHash, Fuel, Owner, ProfileId};
+use aspen_core::ids::{Caller, ComponentHash, Fuel, Owner, ProfileId, ShardId};
 use aspen_core::sync::Mutex;
 use aspen_core::view::{HostError, View};
 use aspen_net::PeerId;
@@ -21,7 +22,6 @@ use tokio::sync::oneshot;
 use crate::access::AccessControl;
 use crate::cross_shard::Attempts;
 use crate::functions::descriptor_cache::DescriptorCache;
-use crate::functions::group_queues::GroupQueues;
 use crate::functions::guest_threads::GuestThreads;
 use crate::functions::scheduler::{Estimate, Executor, Scheduler};
 use crate::functions::seeds::Seeds;
@@ -35,12 +35,14 @@ pub struct FunctionRunner {
     pub access: Arc<AccessControl>,
     pub scheduler: Arc<Scheduler>,
     pub seeds: Seeds,
-    pub(super) attempts: Arc<Attempts>,
-    pub(super) groups: GroupQueues,
+    pub attempts: Arc<Attempts>,
+    /// The shards that did not respond to their last request. Transactions that need one wait
+    /// outside the group commit queues, so that they do not stall a group.
+    pub unresponsive: Mutex<BTreeSet<ShardId>>,
     pub(super) descriptors: Arc<DescriptorCache>,
-    pub(super) call_threads: GuestThreads,
+    pub call_threads: GuestThreads,
     /// Groups hold reservations, so they do not queue behind first runs and queries.
-    pub(super) group_threads: GuestThreads,
+    pub group_threads: GuestThreads,
 }
 
 impl FunctionRunner {
@@ -56,7 +58,7 @@ impl FunctionRunner {
             scheduler,
             seeds: Seeds::random(),
             attempts,
-            groups: GroupQueues::default(),
+            unresponsive: Mutex::default(),
             descriptors: Arc::default(),
             call_threads: GuestThreads::new(CALL_THREADS),
             group_threads: GuestThreads::new(GROUP_THREADS),

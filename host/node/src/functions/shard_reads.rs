@@ -239,7 +239,7 @@ async fn fetch(
     {
         return Ok(fetched);
     }
-    let unresponsive = &runner.groups.unresponsive;
+    let unresponsive = &runner.unresponsive;
     let reply = send_to_leader(node, shard, LeaderRequest::Fetch(fetch), PREPARE_WAIT);
     // Calls that need a failed shard must not occupy all threads.
     let reply = if unresponsive.lock().contains(&shard) {

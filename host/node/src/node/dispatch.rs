@@ -13,20 +13,20 @@ use aspen_protocol::{
 
 use crate::access::{AccessControl, Sender, audit, budgets};
 use crate::cross_shard::Attempts;
-use crate::functions::{
-    FunctionRunner, call_cross_shard, query_batch, query_historical, transact_cross_shard,
-};
+use crate::functions::{FunctionRunner, query_batch, query_historical};
+use crate::group_commit::{GroupCommit, call_cross_shard, transact_cross_shard};
 use crate::live::LiveQueries;
 use crate::monitoring::{RequestRecorder, Waits};
 use crate::reads::WatchLag;
 use crate::replication::{LocalNode, start_verification, synced_leader, verification};
-use crate::{access, functions, jobs, monitoring, placement, reads, reshard, writes};
+use crate::{access, functions, jobs, monitoring, placement, reads, reshard, timers, writes};
 
 /// The state of every feature. A handler receives only the parts that it uses.
 pub struct Features {
     pub node: Arc<LocalNode>,
     pub access: Arc<AccessControl>,
     pub runner: Arc<FunctionRunner>,
+    pub groups: Arc<GroupCommit>,
     pub attempts: Arc<Attempts>,
     pub live: Arc<LiveQueries>,
     pub manifests: functions::ManifestCache,
@@ -72,7 +72,7 @@ pub async fn dispatch(
                 _ => None,
             });
             let called =
-                call_cross_shard(&features.runner, sender, (shard, calls.collect()), may_wait);
+                call_cross_shard(&features.groups, sender, (shard, calls.collect()), may_wait);
             responses::<request::Write>(Box::pin(called).await?)
         }
         Request::Get { .. } => {
@@ -97,14 +97,14 @@ async fn dispatch_one(
     request: Incoming,
 ) -> Result<Response, ErrorReply> {
     use Incoming::*;
-    let Features { node, access, runner, attempts, manifests, watch_lag, .. } = features;
+    let Features { node, access, runner, groups, attempts, manifests, watch_lag, .. } = features;
     let from = sender.origin.id;
     Ok(match request {
         #[expect(clippy::unreachable, reason = "`dispatch` handles these")]
         Write(..) | Get(..) | CrossShardCall(..) => unreachable!(),
         // `serve` has unwrapped the valid ones.
         Idempotent(..) => Err(ErrorReply::Invalid { reason: "invalid idempotent request".into() })?,
-        CrossShard(it, reply) => reply(Box::pin(transact_cross_shard(runner, sender, it)).await?),
+        CrossShard(it, reply) => reply(Box::pin(transact_cross_shard(groups, sender, it)).await?),
         Scan(it, reply) => reply(reads::scan(node, it).await?),
         OpenView(it, reply) => reply(Box::pin(reads::open_view(node, it, sender.viewer())).await?),
         OpenHistorical(it, reply) => {
@@ -134,7 +134,7 @@ async fn dispatch_one(
         CallLogs(it, reply) => reply(functions::call_logs(node, it).await?),
         CallLog(it, reply) => reply(functions::call_log(node, it).await?),
         Statistics(it, reply) => reply(functions::statistics(node, it.shard).await?),
-        Timers(it, reply) => reply(functions::timers(node, it).await?),
+        Timers(it, reply) => reply(timers::list(node, it).await?),
         Jobs(it, reply) => reply(jobs::list(node, it.shard).await?),
         Resharding(it, reply) => reply(Box::pin(reshard::status(node, it)).await?),
         SwitchProfile(it, reply) => reply(functions::switch_profile(node, it).await?),

@@ -32,6 +32,7 @@ use crate::config::{NodeConfig, Timing, raft_config};
 use crate::cross_shard::Attempts;
 use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
 use crate::functions::{Executor, FunctionRunner, Scheduler};
+use crate::group_commit::GroupCommit;
 use crate::limits::{BOOTSTRAP_WAIT, CONCURRENT_OPENS_MAX, FORWARDED_REQUESTS_MAX, HANDOVER_WAIT};
 use crate::monitoring::RequestRecorder;
 use crate::node::dispatch::Features;
@@ -42,7 +43,7 @@ use crate::peer::{MemberTransport, Membership, NetworkTiming, PlacementMap};
 use crate::reads::WatchLag;
 use crate::replica::{HeldResources, NodeClock, Replica};
 use crate::replication::{LocalNode, ReplicaOpener, local_leader};
-use crate::{access, cross_shard, functions, monitoring, placement, replication};
+use crate::{access, cross_shard, monitoring, placement, replication};
 
 /// A running node: replicas of many shards, each a member of its shard's Raft group, behind one
 /// interface ([`aspen_client::KeyValueStore`]).
@@ -109,13 +110,11 @@ impl ShardedRaftNode {
         let attempts = Arc::new(Attempts::default());
         let node = Arc::new(LocalNode::new(opener, leader_server(attempts.clone())));
         let access = Arc::new(AccessControl::new(node.clone()));
+        let runner = FunctionRunner::new(node.clone(), access.clone(), scheduler, attempts.clone());
+        let runner = Arc::new(runner);
         let features = Arc::new(Features {
-            runner: Arc::new(FunctionRunner::new(
-                node.clone(),
-                access.clone(),
-                scheduler,
-                attempts.clone(),
-            )),
+            groups: Arc::new(GroupCommit::new(runner.clone())),
+            runner,
             node,
             access,
             attempts,
@@ -379,7 +378,7 @@ async fn open_replicas(Features { node, access, .. }: &Features) -> Result<(), N
 
 /// Spawns the tasks that run for the node's lifetime.
 fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
-    let Features { node, access, runner, attempts, .. } = features;
+    let Features { node, access, runner, groups, attempts, .. } = features;
     let tasks = node.tasks();
     let weak = || Arc::downgrade(node);
     tasks.spawn(placement::follow(weak()));
@@ -393,7 +392,7 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(replication::replicate_round_trip(weak(), heartbeat));
     tasks.spawn(replication::compare_clocks(weak()));
     tasks.spawn(crate::expiry::expire(weak()));
-    tasks.spawn(functions::fire_timers(weak(), Arc::downgrade(runner)));
+    tasks.spawn(crate::timers::fire_timers(weak(), Arc::downgrade(groups)));
     tasks.spawn(runner.scheduler.clone().run(weak()));
     tasks.spawn(cross_shard::sweep(weak(), attempts.clone()));
     tasks.spawn(replication::check_digests(weak(), timing.digest_check));

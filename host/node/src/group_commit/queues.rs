@@ -2,9 +2,9 @@
 //!
 //! Guarantees that a group starts with the oldest waiting transaction, that it is bounded in size,
 //! and that it has a single owner, so tenants do not delay or abort each other.
-//! Out of scope: committing a group (`group_commit.rs`).
+//! Out of scope: committing a group (`groups.rs`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -34,9 +34,6 @@ pub struct GroupQueues {
     queues: Mutex<BTreeMap<QueueId, Queue>>,
     arrivals: AtomicU64,
     turns: Mutex<BTreeMap<Owner, Weak<Semaphore>>>,
-    /// The shards that did not respond to their last request. Transactions that need one wait
-    /// outside the queues, so that they do not stall a group.
-    pub unresponsive: Mutex<BTreeSet<ShardId>>,
 }
 
 #[derive(Default)]

@@ -7,7 +7,7 @@
 //!
 //! Guarantees that a request takes effect atomically and exactly once, and that no later attempt
 //! can contradict its response. A function's result, even an error or a fault, is returned only
-//! after its reads and its alias have been validated. Out of scope: attempts (`group_commit.rs`).
+//! after its reads and its alias have been validated. Out of scope: attempts (`groups.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,13 +32,11 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use crate::access::{Sender, budgets};
-use crate::functions::group_commit::submit;
-use crate::functions::group_queues::Pending;
-use crate::functions::runner::FunctionRunner;
-use crate::functions::scheduler::Executor;
-use crate::functions::shard_reads::{
-    ReadState, ShardReads, cost_of, report_of, resolve_local, with_shards,
+use crate::functions::{
+    Executor, FunctionRunner, ReadState, ShardReads, cost_of, report_of, resolve_local, with_shards,
 };
+use crate::group_commit::groups::{GroupCommit, submit};
+use crate::group_commit::queues::Pending;
 use crate::limits::{
     BATCH_LOCK_WAIT, BATCHED_CALL_MAX, CONFLICTS_MIN, CROSS_SHARD_WAIT, LOG_WORK, PREPARE_WAIT,
     REQUEST_ROUND_TRIPS, RESERVE_WAIT,
@@ -53,6 +51,7 @@ type Response = Result<Bytes, ErrorReply>;
 
 /// What the requests of one batch have in common.
 struct Requests<'a> {
+    groups: &'a Arc<GroupCommit>,
     runner: &'a Arc<FunctionRunner>,
     replica: &'a Replica,
     owner: Owner,
@@ -64,12 +63,12 @@ struct Requests<'a> {
 
 /// Executes a client's cross-shard transaction.
 pub async fn transact_cross_shard(
-    runner: &Arc<FunctionRunner>,
+    groups: &Arc<GroupCommit>,
     sender: &Sender<'_>,
     request::CrossShard { shard, request, transact, .. }: request::CrossShard,
 ) -> Response {
-    let replica = local_leader(&runner.node, shard)?;
-    let batch = Requests::new(runner, &replica, sender.owner(), sender.layout, true);
+    let replica = local_leader(&groups.runner.node, shard)?;
+    let batch = Requests::new(groups, &replica, sender.owner(), sender.layout, true);
     let requester = sender.requester(request);
     let outcome = match batch.router().and_then(|router| Split::new(&router, &transact)) {
         Ok(split) => {
@@ -80,7 +79,7 @@ pub async fn transact_cross_shard(
                     format!("the transaction must span {shard} and at least one other shard");
                 return Err(ErrorReply::Invalid { reason });
             }
-            batch.commit(runner.groups.arrive(Member::new(requester.clone(), split), None)).await?.0
+            batch.commit(groups.queues.arrive(Member::new(requester.clone(), split), None)).await?.0
         }
         Err(refusal) => refused(refusal),
     };
@@ -89,14 +88,15 @@ pub async fn transact_cross_shard(
 
 /// Executes a batch of calls, with `shard` as their coordinator.
 pub async fn call_cross_shard(
-    runner: &Arc<FunctionRunner>,
+    groups: &Arc<GroupCommit>,
     sender: &Sender<'_>,
     (shard, calls): (ShardId, Vec<(RequestId, Call)>),
     may_wait: bool,
 ) -> Result<Vec<Response>, ErrorReply> {
+    let runner = &groups.runner;
     let node = &runner.node;
     let replica = local_leader(node, shard)?;
-    let batch = &Requests::new(runner, &replica, sender.owner(), sender.layout, may_wait);
+    let batch = &Requests::new(groups, &replica, sender.owner(), sender.layout, may_wait);
     // Short calls share a thread, unless each would make the next wait for its remote reads.
     let is_local = node.router().all().all(|shard| node.replica(shard).is_some());
     let mut responses = vec![Err(ErrorReply::Deferred); calls.len()];
@@ -131,7 +131,7 @@ pub async fn call_cross_shard(
 
 /// Fires a timer whose call needs another shard. Returns the outcome, unless the timer remains due.
 pub async fn fire_cross_shard(
-    runner: &Arc<FunctionRunner>,
+    groups: &Arc<GroupCommit>,
     replica: &Replica,
     entry: &Entry,
     timer: &Timer,
@@ -139,7 +139,7 @@ pub async fn fire_cross_shard(
     let Command::FireTimer(TimerRun { key, revision, scope, .. }) = &entry.command else {
         return None;
     };
-    let batch = Requests::new(runner, replica, entry.owner(), entry.layout, false);
+    let batch = Requests::new(groups, replica, entry.owner(), entry.layout, false);
     let call =
         Call { reads: vec![Read::key(key.clone(), *revision)], ..timer.call_in(scope.clone()?) };
     let requester = Requester { caller: timer.caller, request: None, claim: None };
@@ -161,13 +161,21 @@ type Committed = (Bytes, Option<Box<(CrossShardCall, Run)>>);
 
 impl<'a> Requests<'a> {
     fn new(
-        runner: &'a Arc<FunctionRunner>,
+        groups: &'a Arc<GroupCommit>,
         replica: &'a Replica,
         owner: Owner,
         layout: LayoutId,
         may_wait: bool,
     ) -> Self {
-        Self { runner, replica, owner, layout, may_wait, arrived: Instant::now() }
+        Self {
+            groups,
+            runner: &groups.runner,
+            replica,
+            owner,
+            layout,
+            may_wait,
+            arrived: Instant::now(),
+        }
     }
 
     /// Returns the router that the client used.
@@ -287,7 +295,7 @@ impl<'a> Requests<'a> {
         }
         match call.member(&run) {
             Ok(member) => {
-                self.commit(self.runner.groups.arrive(member, Some((call, run).into()))).await
+                self.commit(self.groups.queues.arrive(member, Some((call, run).into()))).await
             }
             Err(refusal) => Ok((refused(refusal), None)),
         }
@@ -295,7 +303,7 @@ impl<'a> Requests<'a> {
 
     /// Submits a transaction until it has an outcome.
     async fn commit(&self, mut pending: Pending) -> Result<Committed, ErrorReply> {
-        let unresponsive = &self.runner.groups.unresponsive;
+        let unresponsive = &self.runner.unresponsive;
         loop {
             let failed =
                 || pending.member.split.shards().find(|it| unresponsive.lock().contains(it));
@@ -305,7 +313,7 @@ impl<'a> Requests<'a> {
             }
             let verdict;
             (pending, verdict) =
-                submit(self.runner, (self.replica.id, self.owner, self.layout), pending).await?;
+                submit(self.groups, (self.replica.id, self.owner, self.layout), pending).await?;
             if pending.discarded_fuel >= cost::UNIT_FUEL
                 && let Some((call, _)) = pending.call.as_deref()
             {

@@ -8,7 +8,7 @@
 //! A call's first run predicts its keys, as in Chardonnay (Eldeeb et al., OSDI 2023). Guarantees
 //! that the oldest transaction commits: it leads its group, keeps its priority, and after repeated
 //! conflicts extends the reservation until that covers everything it uses. No function is suspended
-//! while its group waits for a lock. Out of scope: retries and outcomes (`cross_shard_call.rs`).
+//! while its group waits for a lock. Out of scope: retries and outcomes (`requests.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -31,9 +31,8 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
 
 use crate::cross_shard::drive;
-use crate::functions::group_queues::{Pending, QueueId, Verdict};
-use crate::functions::runner::FunctionRunner;
-use crate::functions::shard_reads::{ReadState, Revisions, ShardReads, cost_of, with_shards};
+use crate::functions::{FunctionRunner, ReadState, Revisions, ShardReads, cost_of, with_shards};
+use crate::group_commit::queues::{GroupQueues, Pending, QueueId, Verdict};
 use crate::limits::{
     CALL_TIME_RUNS_MAX, CONTENDED_GROUP_WAIT, GROUP_WAIT, GROUPS_IN_FLIGHT_MAX, LOG_WORK,
     OPERATION_ROUND_TRIPS, PREPARE_WAIT, RESERVE_ROUNDS_MAX,
@@ -41,6 +40,18 @@ use crate::limits::{
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::Replica;
 use crate::replication::{local_leader, send_to_leader};
+
+/// The cross-shard transactions that this node coordinates.
+pub struct GroupCommit {
+    pub runner: Arc<FunctionRunner>,
+    pub(super) queues: GroupQueues,
+}
+
+impl GroupCommit {
+    pub fn new(runner: Arc<FunctionRunner>) -> Self {
+        Self { runner, queues: GroupQueues::default() }
+    }
+}
 
 /// One attempt to commit a group.
 struct Attempt<'a> {
@@ -69,21 +80,21 @@ struct Sequencer {
 
 /// Makes one attempt to commit a transaction, and returns it with the verdict.
 pub async fn submit(
-    runner: &Arc<FunctionRunner>,
+    groups: &Arc<GroupCommit>,
     id: QueueId,
     pending: Pending,
 ) -> Result<(Pending, Verdict), ErrorReply> {
     let (sender, verdict) = oneshot::channel();
-    if runner.groups.push(id, pending, sender) {
-        aspen_store::spawn(serve(runner.clone(), id));
+    if groups.queues.push(id, pending, sender) {
+        aspen_store::spawn(serve(groups.clone(), id));
     }
     verdict.await.map_err(|_| ErrorReply::OutcomeUnknown)
 }
 
 /// Starts each group when the previous one is decided, or is taking too long.
-async fn serve(runner: Arc<FunctionRunner>, id: QueueId) {
+async fn serve(groups: Arc<GroupCommit>, id: QueueId) {
     let in_flight = Arc::new(Semaphore::new(GROUPS_IN_FLIGHT_MAX));
-    let turns = runner.groups.turns(id.1);
+    let turns = groups.queues.turns(id.1);
     let mut has_queued = false;
     loop {
         let permit = in_flight.clone().acquire_owned().await;
@@ -91,10 +102,10 @@ async fn serve(runner: Arc<FunctionRunner>, id: QueueId) {
         let _turn = if has_queued { Some(turns.acquire().await) } else { None };
         // Let the rest of a batch and the previous group's retries arrive.
         tokio::task::yield_now().await;
-        let Some((group, reserves)) = runner.groups.pop(id) else { return };
+        let Some((group, reserves)) = groups.queues.pop(id) else { return };
         let (members, senders): (Vec<_>, Vec<_>) = group.into_iter().unzip();
         let (running, ended) = oneshot::channel();
-        let own = runner.clone();
+        let own = groups.clone();
         aspen_store::spawn(async move {
             let reserves = reserves && !is_injected(Bug::NeverReserve);
             let mut waited = Duration::ZERO;
@@ -104,16 +115,16 @@ async fn serve(runner: Arc<FunctionRunner>, id: QueueId) {
             let _ = running.send(waited);
             drop(permit);
         });
-        let ended = timeout(group_wait(&runner, id, reserves), ended).await;
+        let ended = timeout(group_wait(&groups, id, reserves), ended).await;
         has_queued = ended.map_or(reserves, |waited| waited.is_ok_and(|it| it > GROUP_WAIT));
     }
 }
 
 /// Returns how long the next group waits for one that has just started. Groups overlap to hide the
 /// network's delay. On busy nodes they would only add entries to the queues that delay them.
-fn group_wait(runner: &FunctionRunner, id: QueueId, reserves: bool) -> Duration {
-    let network = runner.node.timing().allow(Duration::ZERO, OPERATION_ROUND_TRIPS);
-    let queued = runner.groups.last_duration(id).saturating_sub(network);
+fn group_wait(groups: &GroupCommit, id: QueueId, reserves: bool) -> Duration {
+    let network = groups.runner.node.timing().allow(Duration::ZERO, OPERATION_ROUND_TRIPS);
+    let queued = groups.queues.last_duration(id).saturating_sub(network);
     if reserves {
         CONTENDED_GROUP_WAIT + network
     } else {
@@ -124,12 +135,13 @@ fn group_wait(runner: &FunctionRunner, id: QueueId, reserves: bool) -> Duration 
 /// Returns the transactions with their verdicts, or none after a local failure. Sets `waited` to
 /// the time that the group queued for other attempts.
 async fn commit(
-    runner: &FunctionRunner,
+    groups: &GroupCommit,
     id @ (shard, owner, layout): QueueId,
     members: Vec<Pending>,
     reserves: bool,
     waited: &mut Duration,
 ) -> Vec<(Pending, Verdict)> {
+    let runner = &*groups.runner;
     let replica = &*match local_leader(&runner.node, shard) {
         Ok(replica) => replica,
         Err(error) => return members.into_iter().map(|it| (it, Err(error.clone()))).collect(),
@@ -183,7 +195,7 @@ async fn commit(
         (pending, verdict)
     });
     let verdicts = verdicts.collect();
-    runner.groups.record(id, was_contended, started.elapsed());
+    groups.queues.record(id, was_contended, started.elapsed());
     verdicts
 }
 

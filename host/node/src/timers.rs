@@ -27,9 +27,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::access::{self, KnownClient, Meter, budgets};
 use crate::cross_shard::{Waiter, locked_by, wait_for_writers};
-use crate::functions::cross_shard_call::fire_cross_shard;
-use crate::functions::runner::FunctionRunner;
-use crate::functions::scheduler::{Estimate, Executor, is_preempted};
+use crate::functions::{Estimate, Executor, FunctionRunner, is_preempted};
+use crate::group_commit::{GroupCommit, fire_cross_shard};
 use crate::limits::{
     EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, RESERVE_WAIT, TIMER_BATCH_BYTES, TIMER_BATCH_MAX,
     TIMER_LOOKAHEAD_MS, TIMER_REWIND_INTERVAL,
@@ -77,7 +76,7 @@ struct Payers {
 }
 
 /// Fires the timers of the shards that this node leads, until the node is dropped.
-pub async fn fire_timers(node: Weak<LocalNode>, runner: Weak<FunctionRunner>) {
+pub async fn fire_timers(node: Weak<LocalNode>, groups: Weak<GroupCommit>) {
     let mut work = PeriodicWork::<Progress>::new(node, EXPIRY_CHECK_INTERVAL)
         .at_least_per_shard(EXPIRY_CHECK_SHARE);
     while let Some(node) = work.next_pass().await {
@@ -87,19 +86,19 @@ pub async fn fire_timers(node: Weak<LocalNode>, runner: Weak<FunctionRunner>) {
                 let shard = replica.id;
                 shard != ShardId::SYSTEM && node.serves(shard) && !progress.is_idle(replica)
             },
-            |replica, progress| fire_due(runner.clone(), replica, progress),
+            |replica, progress| fire_due(groups.clone(), replica, progress),
         );
     }
 }
 
 async fn fire_due(
-    runner: Weak<FunctionRunner>,
+    groups: Weak<GroupCommit>,
     replica: Arc<Replica>,
     mut progress: Progress,
 ) -> Progress {
     if !progress.is_still_idle(&replica).await {
         // After a failure, this leader or the next one tries again.
-        drain(&runner, &replica, &mut progress).await;
+        drain(&groups, &replica, &mut progress).await;
     }
     progress
 }
@@ -178,7 +177,7 @@ impl Payers {
 
 /// Keeps a batch of each owner's timers in flight, as long as any timer fires.
 async fn drain(
-    runner: &Weak<FunctionRunner>,
+    groups: &Weak<GroupCommit>,
     replica: &Replica,
     progress: &mut Progress,
 ) -> Option<()> {
@@ -186,9 +185,9 @@ async fn drain(
     // `None` while the owner has a batch in flight.
     let mut ends: BTreeMap<Owner, Option<BatchEnd>> = BTreeMap::new();
     loop {
-        let runner =
-            runner.upgrade().filter(|it| it.node.leads(replica.id) && replica.has_quorum())?;
-        if replica.reader.header().is_sealed() {
+        let groups = groups.upgrade()?;
+        let is_leader = groups.runner.node.leads(replica.id) && replica.has_quorum();
+        if !is_leader || replica.reader.header().is_sealed() {
             return None;
         }
         let now = replica.now();
@@ -206,10 +205,10 @@ async fn drain(
                 continue;
             };
             let mut queue = progress.queues.get(&owner)?.clone();
-            let runner = runner.clone();
+            let groups = groups.clone();
             let rewind = progress.rewind;
             running.push(async move {
-                let last = fire(&runner, replica, &mut queue, last).await?;
+                let last = fire(&groups, replica, &mut queue, last).await?;
                 Some((owner, last, queue, rewind))
             });
         }
@@ -228,11 +227,12 @@ async fn drain(
 
 /// Proposes as many of an owner's due timers as budgets and the scheduler allow.
 async fn fire(
-    runner: &Arc<FunctionRunner>,
+    groups: &Arc<GroupCommit>,
     replica: &Replica,
     queue: &mut TimerQueue,
     last: BatchEnd,
 ) -> Option<BatchEnd> {
+    let runner = &*groups.runner;
     // Batches start small, so that the scheduler learns what a function costs.
     let size = (2 * last.passed).clamp(1, TIMER_BATCH_MAX);
     let now = replica.now();
@@ -316,7 +316,7 @@ async fn fire(
         queue.skip(&run.queued);
         next.passed += 1;
         next.met_lock |= is_blocked(&outcome);
-        passed.push(complete(runner, replica, run, outcome, arrived));
+        passed.push(complete(groups, replica, run, outcome, arrived));
     }
     join_all(passed).await;
     Some(next)
@@ -333,12 +333,13 @@ fn units(outcome: &Bytes) -> u64 {
 
 /// Retries a run that is blocked, and charges it. If that fails, the timer remains due.
 async fn complete(
-    runner: &Arc<FunctionRunner>,
+    groups: &Arc<GroupCommit>,
     replica: &Replica,
     run: Run,
     mut outcome: Bytes,
     arrived: Instant,
 ) -> Option<()> {
+    let runner = &*groups.runner;
     let mut waiter = Waiter::for_write(&runner.node, replica, run.entry.stamp, RESERVE_WAIT);
     let mut lock_waits = 0;
     while let Some(by) = locked_by(&outcome) {
@@ -351,7 +352,7 @@ async fn complete(
     drop(waiter);
     run.payers.charge(units(&outcome));
     if is_blocked(&outcome) {
-        let fired = Box::pin(fire_cross_shard(runner, replica, &run.entry, &run.timer)).await?;
+        let fired = Box::pin(fire_cross_shard(groups, replica, &run.entry, &run.timer)).await?;
         run.payers.charge(units(&fired));
     } else {
         let Run { entry, timer, .. } = &run;
@@ -412,7 +413,7 @@ fn initial_name(runner: &FunctionRunner, key: Caller) -> Option<Name> {
 }
 
 /// Returns a page of a shard's timers.
-pub async fn timers(node: &LocalNode, request: request::Timers) -> Result<TimerPage, ErrorReply> {
+pub async fn list(node: &LocalNode, request: request::Timers) -> Result<TimerPage, ErrorReply> {
     let replica = synced_leader(node, request.shard).await?;
     // A cross-shard call is acknowledged before its participants have applied it.
     let range = TimerId::range(request.filter.component.as_ref());
