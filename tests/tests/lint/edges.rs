@@ -5,7 +5,7 @@ use std::fs;
 use crate::sources::{assert_none, root};
 
 /// The `host` crates, each with the name prefixes of its forbidden dependencies.
-const ABSENT: [(&str, &[&str]); 10] = [
+const ABSENT: [(&str, &[&str]); 11] = [
     ("core", &["aspen-", "tokio", "rand", "wasmtime", "rusqlite"]),
     ("store", &["aspen-functions", "aspen-net", "aspen-node", "aspen-client", "wasmtime"]),
     ("functions", &["aspen-store", "aspen-net", "aspen-node", "aspen-client", "tokio"]),
@@ -15,6 +15,7 @@ const ABSENT: [(&str, &[&str]); 10] = [
     ("protocol", &["aspen-store", "aspen-functions", "aspen-net", "tokio"]),
     ("server", &["aspen-backup", "aspen-toolchain", "clap"]),
     ("backup", &["aspen-server", "aspen-toolchain", "clap"]),
+    ("import", &["aspen-store", "aspen-functions", "aspen-node"]),
     ("toolchain", &["aspen-store", "aspen-node"]),
 ];
 

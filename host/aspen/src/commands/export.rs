@@ -10,15 +10,13 @@ use aspen_client::{Client, ComponentRef, ErrorKind, Item, KeyRange, ScanOptions,
 use aspen_core::ids::{Name, ShardId};
 use aspen_core::key::Kind;
 use aspen_core::placement::descriptor_key;
+use aspen_import::INCOMPLETE_EXPORT;
 use aspen_tables::layout;
 
 use crate::commands::keys::{Export, Scan, scan_checked};
 use crate::commands::serving::{exit_on_signal_if_blocked, interruptible};
 use crate::failure::Failure;
 use crate::print::print_line;
-
-/// The line printed at the end of a failed export.
-pub const INCOMPLETE_EXPORT: &str = "incomplete export";
 
 /// Maximum number of timers that a warning counts.
 const TIMERS_COUNTED_MAX: usize = 1000;

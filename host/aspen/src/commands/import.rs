@@ -18,13 +18,13 @@ use aspen_client::{
     is_consumer_key,
 };
 use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, TXN_BYTES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX};
+use aspen_import::INCOMPLETE_EXPORT;
 use aspen_node::ShardedRaftNode;
 use clap::Args;
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 
 use self::filter::Filter;
-use crate::commands::export::INCOMPLETE_EXPORT;
 use crate::commands::keys::Force;
 use crate::commands::serving::keep_files_private;
 use crate::failure::Failure;

@@ -2,13 +2,8 @@
 //!
 //! Out of scope: creating and altering tables, which an upload does (`components.rs`).
 
-mod format;
 mod read;
 mod export;
-mod cell;
-mod mapping;
-mod reader;
-mod dry_run;
 mod import;
 mod jobs;
 
@@ -17,8 +12,6 @@ use aspen_client::{Client, ReadAt};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 
-pub use self::cell::CellParser;
-pub use self::format::csv_cell;
 pub use self::read::descriptor;
 use crate::commands::schema_progress::{REPEAT, SchemaProgress, schema_text};
 use crate::failure::Failure;

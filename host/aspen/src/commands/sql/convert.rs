@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use aspen_import::CellParser;
 use aspen_tables::cbor::token::Token;
 use aspen_tables::row::Row;
 use aspen_tables::scalar::{self, Decimal, Uuid};
@@ -12,8 +13,6 @@ use aspen_tables::types::Type;
 use aspen_tables::value::Value;
 use rusqlite::types::{Assign, ValueRef};
 use rusqlite::{Connection, ToSql};
-
-use crate::commands::table::CellParser;
 
 /// The number of decimal digits that survive a conversion to a 64-bit float and back (`DBL_DIG`).
 pub const FLOAT_DIGITS: u32 = 15;

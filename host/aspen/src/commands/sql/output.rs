@@ -6,13 +6,12 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use aspen_core::key::escape;
+use aspen_import::{INCOMPLETE_EXPORT, csv_cell};
 use aspen_tables::value::Value;
 use data_encoding::HEXLOWER;
 use indicatif::ProgressBar;
 use rusqlite::types::ValueRef;
 
-use crate::commands::export::INCOMPLETE_EXPORT;
-use crate::commands::table::csv_cell;
 use crate::failure::Failure;
 use crate::print::{Table, try_print};
 

@@ -14,13 +14,13 @@ use arrow_ipc::writer::{FileWriter, StreamWriter};
 use aspen_arrow::Batcher;
 use aspen_client::tables::{Descriptor, Field, Query, Row};
 use aspen_client::{Client, Item, KeyRange, ReadAt, ScanOptions, Snapshot};
+use aspen_import::{INCOMPLETE_EXPORT, csv_header, csv_row, versioned, with_version};
 use aspen_tables::layout::{self, SEQUENCES};
 use clap::{ArgGroup, Args};
 use tempfile::NamedTempFile;
 
-use super::format::{csv_header, csv_row, versioned, with_version};
 use super::read::descriptor;
-use crate::commands::export::{INCOMPLETE_EXPORT, omitted_timers, warn_omitted};
+use crate::commands::export::{omitted_timers, warn_omitted};
 use crate::commands::serving::{exit_on_signal_if_blocked, interruptible};
 use crate::commands::values::at;
 use crate::failure::Failure;

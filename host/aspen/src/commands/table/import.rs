@@ -9,15 +9,13 @@ use std::path::PathBuf;
 
 use aspen_client::tables::{Descriptor, ImportMode};
 use aspen_client::{Client, ErrorKind, ReadAt};
+use aspen_import::{CsvOptions, DryRun, Entry, Mapping, MappingOptions, Reader};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
 use tokio_real::sync::mpsc;
 
-use super::dry_run::DryRun;
-use super::mapping::{Mapping, MappingOptions};
 use super::read::descriptor;
-use super::reader::{CsvOptions, Entry, Reader};
 use crate::commands::import::open;
 use crate::commands::serving::{exit_on_signal_if_blocked, interruptible};
 use crate::failure::Failure;

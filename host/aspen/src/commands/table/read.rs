@@ -5,11 +5,11 @@ use std::ops::Bound;
 use aspen_client::tables::{Descriptor, IndexKind, Query, Row, TableState, Total};
 use aspen_client::{Client, ReadAt, ShardId};
 use aspen_core::placement::descriptor_key;
+use aspen_import::versioned;
 use aspen_tables::layout;
 use aspen_tables::schema::{check_name, field};
 use clap::Args;
 
-use super::format::versioned;
 use crate::commands::names::suggestion;
 use crate::commands::values::at;
 use crate::failure::Failure;

@@ -9,8 +9,8 @@ use aspen_tables::value::Value;
 use clap::Args;
 use sha2::{Digest, Sha256};
 
-use super::cell::{CellParser, similar};
-use super::format::with_version;
+use crate::cell::{CellParser, similar};
+use crate::format::with_version;
 
 /// The options that relate columns to fields.
 #[derive(Clone, Debug, Args)]

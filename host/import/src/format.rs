@@ -8,7 +8,8 @@ use aspen_tables::schema::Field;
 use aspen_tables::types::Type;
 use aspen_tables::value::Value;
 
-use crate::commands::export::INCOMPLETE_EXPORT;
+/// The line printed at the end of a failed export. An import stops at it.
+pub const INCOMPLETE_EXPORT: &str = "incomplete export";
 
 /// Returns a table's fields, followed by the version that exported rows carry.
 pub fn with_version(table: &Descriptor) -> Vec<Field> {

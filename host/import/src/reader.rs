@@ -15,10 +15,9 @@ use aspen_tables::value::Value;
 use clap::Args;
 use serde_json::Value as Json;
 
-use super::cell::{CellParser, similar};
-use super::format::csv_header;
-use super::mapping::Mapping;
-use crate::commands::export::INCOMPLETE_EXPORT;
+use crate::cell::{CellParser, similar};
+use crate::format::{INCOMPLETE_EXPORT, csv_header};
+use crate::mapping::Mapping;
 
 /// Maximum size of the text of a row. The name of a nested field expands a stored byte to at most
 /// 64 characters.
