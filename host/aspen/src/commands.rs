@@ -6,7 +6,6 @@ pub mod connect;
 pub mod values;
 pub mod idempotency;
 
-mod capacity;
 pub mod checkup;
 mod compatibility;
 mod disk_use;

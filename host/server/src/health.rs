@@ -6,9 +6,13 @@
 
 mod diagnosis;
 mod zones;
-mod checks;
+mod timing;
+mod capacity;
 mod observe;
+mod checkup;
+mod checks;
 
-pub use checks::{CHECKS, Check};
+pub use checkup::{Checkup, old_profiles};
 pub use diagnosis::{Diagnosis, names};
 pub use observe::{Observation, prefetch};
+pub use timing::round_trip_summary;

@@ -41,7 +41,7 @@ use crate::commands::values::interval;
 use crate::commands::zones;
 use crate::failure::Failure;
 use crate::print::{Table, print_json, print_line, size, time};
-use aspen_server::health::{CHECKS, Check, Diagnosis, Observation, prefetch};
+use aspen_server::health::{Diagnosis, Observation, old_profiles, prefetch, round_trip_summary};
 use aspen_server::metrics::{replace_file, text_of_checks};
 
 /// `aspen status`
@@ -147,9 +147,10 @@ pub async fn observe(client: &Client) -> Result<Observation, Failure> {
 /// Writes the number of problems found by each check. The `reachable` check fails if no node
 /// responds.
 fn write_metrics(file: &Path, diagnosis: Option<&Diagnosis<'_>>) {
-    let count = |check: &Check| Some((check.name, (check.find)(diagnosis?).len()));
+    let counts = diagnosis.into_iter().flat_map(Diagnosis::by_check);
+    let counts = counts.map(|(name, problems)| (name, problems.len()));
     let reachable = ("reachable", usize::from(diagnosis.is_none()));
-    let text = text_of_checks([reachable].into_iter().chain(CHECKS.iter().filter_map(count)));
+    let text = text_of_checks([reachable].into_iter().chain(counts));
     if let Err(error) = replace_file(file, &text) {
         eprintln!("aspen: warning: cannot write {}: {error}", file.display());
     }
@@ -197,7 +198,7 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
             shards.len() - shown.len()
         ))?;
     }
-    timing::summary(nodes).map_or(Ok(()), |line| print_line(&format!("\n{line}")))?;
+    round_trip_summary(nodes).map_or(Ok(()), |line| print_line(&format!("\n{line}")))?;
     old_profiles(&Profiles::of(nodes)).map_or(Ok(()), |line| print_line(&format!("\n{line}")))
 }
 
@@ -233,19 +234,6 @@ fn print_horizon(
     } else {
         print_line("\nthe change log is disabled: see `aspen cluster retention`")
     }
-}
-
-/// Returns a notice if any shard uses an outdated function profile. Normally all shards use the
-/// latest profile.
-pub fn old_profiles(profiles: &Profiles) -> Option<String> {
-    let Profiles { present, newest, .. } = profiles;
-    let newest = newest.filter(|newest| present.iter().any(|profile| profile < newest));
-    let present: Vec<String> = present.iter().map(ToString::to_string).collect();
-    let present = present.join(" and ");
-    Some(format!(
-        "the cluster uses {present}, but all nodes support {}: run `aspen cluster upgrade`",
-        newest?
-    ))
 }
 
 fn add_node(table: &mut Table, status: &NodeStatus) {

@@ -8,15 +8,15 @@
 
 use std::collections::BTreeMap;
 
-use aspen_client::ConsumerProgress;
+use aspen_client::{ConsumerProgress, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_node::WAITS_FOR_SNAPSHOT;
-use aspen_protocol::{ReplicaStatus, SpaceStatus};
+use aspen_protocol::{ReplicaStatus, SpaceStatus, exact_time};
 use aspen_store::is_disk_full;
 
+use super::checkup::{Checkup, background_problems, few_nodes, old_profiles, versions};
 use super::diagnosis::{Diagnosis, names};
-use super::zones::zones;
-use aspen_protocol::exact_time;
+use super::{timing, zones};
 
 /// Maximum replica lag in entries, about one second of work in a busy cluster.
 const LAG_MAX: u64 = 20_000;
@@ -35,39 +35,93 @@ const CONSUMER_LAG_MS_MAX: u64 = 300_000;
 /// Free disk space is reported as low below this multiple of the node's reserve.
 const LOW_SPACE_FACTOR: u64 = 2;
 
-/// A single health check.
-#[derive(Debug)]
-pub struct Check {
-    /// The value of the label `check` in the metric `aspen_check_problems`.
-    pub name: &'static str,
-    /// Runs the check and returns the problems that it finds.
-    pub find: fn(&Diagnosis<'_>) -> Vec<String>,
+/// A single health check, which returns one line for each finding.
+enum Check {
+    /// Finds problems for `status`, `doctor`, `top` and the metrics. Its name is the value of the
+    /// label `check` in the metric `aspen_check_problems`.
+    Status(&'static str, fn(&Diagnosis<'_>) -> Vec<String>),
+    /// Finds problems for `doctor` only.
+    Doctor(fn(&Checkup<'_>) -> Vec<String>),
+    /// Finds potential problems for `doctor`, which do not make it fail.
+    Advice(fn(&Checkup<'_>) -> Vec<String>),
 }
 
 /// All checks.
-pub const CHECKS: [Check; 15] = [
-    Check { name: "quorum", find: quorum },
-    Check { name: "replica_failed", find: replica_failed },
-    Check { name: "disk_space", find: disk_space },
-    Check { name: "node_down", find: node_down },
-    Check { name: "replica_reverted", find: replica_reverted },
-    Check { name: "replica_stalled", find: replica_stalled },
-    Check { name: "replica_count", find: replica_count },
-    Check { name: "zones", find: zones },
-    Check { name: "replica_warning", find: replica_warning },
-    Check { name: "replica_lag", find: replica_lag },
-    Check { name: "node_clock", find: node_clock },
-    Check { name: "shard_clock", find: shard_clock },
-    Check { name: "relay", find: relay },
-    Check { name: "log_size", find: log_size },
-    Check { name: "consumer", find: consumer },
+const CHECKS: &[Check] = &[
+    Check::Status("quorum", quorum),
+    Check::Status("replica_failed", replica_failed),
+    Check::Status("disk_space", disk_space),
+    Check::Status("node_down", node_down),
+    Check::Status("replica_reverted", replica_reverted),
+    Check::Status("replica_stalled", replica_stalled),
+    Check::Status("replica_count", replica_count),
+    Check::Status("zones", zones::zones),
+    Check::Status("replica_warning", replica_warning),
+    Check::Status("replica_lag", replica_lag),
+    Check::Status("node_clock", node_clock),
+    Check::Status("shard_clock", shard_clock),
+    Check::Status("relay", relay),
+    Check::Status("log_size", log_size),
+    Check::Status("consumer", consumer),
+    Check::Doctor(|checkup| checkup.disconnected.clone()),
+    Check::Doctor(background_problems),
+    Check::Doctor(|checkup| checkup.outdated_aliases.clone()),
+    Check::Advice(few_nodes),
+    Check::Advice(|checkup| checkup.principals.clone()),
+    Check::Advice(|checkup| checkup.paused.clone()),
+    Check::Advice(|checkup| checkup.capacity.clone()),
+    Check::Advice(short_timeouts),
+    Check::Advice(|checkup| Vec::from_iter(zones::advice(checkup.diagnosis))),
+    Check::Advice(|checkup| Vec::from_iter(versions(&checkup.metrics))),
+    Check::Advice(|checkup| Vec::from_iter(old_profiles(&Profiles::of(&checkup.diagnosis.nodes)))),
 ];
 
 impl Diagnosis<'_> {
-    /// Runs all checks and returns the problems found, most severe first.
+    /// Runs the checks that need only a diagnosis, and returns the problems, most severe first.
     pub fn problems(&self) -> Vec<String> {
-        CHECKS.iter().flat_map(|check| (check.find)(self)).collect()
+        self.by_check().into_iter().flat_map(|(_, problems)| problems).collect()
     }
+
+    /// Like [`Self::problems`], but returns the name of each check with its problems, if any.
+    pub fn by_check(&self) -> Vec<(&'static str, Vec<String>)> {
+        let mut results = vec![];
+        for check in CHECKS {
+            if let Check::Status(name, find) = check {
+                results.push((*name, find(self)));
+            }
+        }
+        results
+    }
+}
+
+impl Checkup<'_> {
+    /// Returns the problems that all checks find, most severe first.
+    pub fn problems(&self) -> Vec<String> {
+        let mut problems = vec![];
+        for check in CHECKS {
+            match check {
+                Check::Status(_, find) => problems.extend(find(self.diagnosis)),
+                Check::Doctor(find) => problems.extend(find(self)),
+                Check::Advice(_) => {}
+            }
+        }
+        problems
+    }
+
+    /// Returns advice about potential problems.
+    pub fn advice(&self) -> Vec<String> {
+        let mut advice = vec![];
+        for check in CHECKS {
+            if let Check::Advice(find) = check {
+                advice.extend(find(self));
+            }
+        }
+        advice
+    }
+}
+
+fn short_timeouts(checkup: &Checkup<'_>) -> Vec<String> {
+    checkup.diagnosis.nodes.iter().copied().filter_map(timing::advice).collect()
 }
 
 /// Groups each node's replicas by the result of `about`, and returns one line per group.
@@ -392,8 +446,8 @@ mod tests {
         change(&mut nodes);
         let mut diagnosis = Diagnosis::new(&info, nodes.iter().collect());
         extend(&mut diagnosis);
-        let first = |it: &Check| Some(format!("{}: {}", it.name, (it.find)(&diagnosis).first()?));
-        CHECKS.iter().filter_map(first).collect()
+        let checks = diagnosis.by_check().into_iter();
+        checks.filter_map(|(name, found)| Some(format!("{name}: {}", found.first()?))).collect()
     }
 
     #[test]

@@ -51,3 +51,20 @@ pub(super) fn zones(diagnosis: &Diagnosis<'_>) -> Vec<String> {
     }
     problems
 }
+
+/// Returns advice if the zones or the replication factor cannot tolerate the loss of a zone.
+pub(super) fn advice(diagnosis: &Diagnosis<'_>) -> Option<String> {
+    let placement = &diagnosis.info.placement;
+    let zones = placement.zones();
+    let pairs: usize = zones.values().map(|nodes| nodes.len().min(2)).sum();
+    let remedy = match (zones.len(), placement.factor) {
+        (0, _) => return None,
+        (1 | 2, _) => "run nodes in at least three zones",
+        (_, 1) => "run `aspen cluster replicas 3`",
+        (_, 5) if pairs < 5 && placement.nodes.len() > zones.len() => {
+            "add nodes to the smaller zones, or run `aspen cluster replicas 3`"
+        }
+        _ => return None,
+    };
+    Some(format!("to tolerate the loss of any zone, {remedy}"))
+}

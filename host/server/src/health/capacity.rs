@@ -10,10 +10,10 @@ use aspen_client::{ChangeSet, Client, Error, KeyRange, ShardId, WatchOptions};
 use aspen_core::limits::SHARDS_MAX;
 use aspen_core::placement::{Placement, tag};
 use aspen_protocol::NodeMetrics;
-use aspen_server::health::{Diagnosis, names};
-use tokio_real::time::{sleep, timeout};
+use bytesize::ByteSize;
+use tokio::time::{sleep, timeout};
 
-use crate::print::size;
+use super::diagnosis::{Diagnosis, names};
 
 /// How long the apply threads and the changed keys are observed.
 const SAMPLE: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ pub async fn advice(client: &Client, diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let mut advice = Vec::from_iter(idle_nodes(placement, shards));
     advice.extend(leaders.iter().map(|it| it.bytes).max().and_then(|it| large_shard(it, shards)));
     if leaders.iter().any(|it| it.rate > 0) {
-        let (busy, commits) = futures::join!(busy_percent(client), commits(client));
+        let (busy, commits) = tokio::join!(busy_percent(client), commits(client));
         advice.extend(saturation(&busy, &commits.ok(), shards));
     }
     advice
@@ -138,7 +138,7 @@ fn large_shard(bytes: u64, shards: u16) -> Option<String> {
     let wanted = u64::from(shards) * bytes.div_ceil(SHARD_BYTES_MAX / 2);
     let line = format!(
         "the largest shard has {}, which makes snapshots and node replacements slow: run {}",
-        size(bytes),
+        ByteSize(bytes),
         command(wanted)
     );
     (bytes > SHARD_BYTES_MAX && shards < SHARDS_MAX).then_some(line)
