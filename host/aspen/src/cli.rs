@@ -10,17 +10,21 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
-use crate::commands::auth::{Auth, AuthCommand};
-use crate::commands::backup::{Backup, BackupCommand};
+use crate::commands::auth::{Auth, AuthCommand, audit};
+use crate::commands::backup::{Backup, BackupCommand, from_node, restore};
 use crate::commands::cluster::Cluster;
-use crate::commands::connect::{connect, disconnect, within};
-use crate::commands::doctor::Doctor;
-use crate::commands::import::Import;
-use crate::commands::values::timeout;
+use crate::commands::cluster::doctor::{self, Doctor};
+use crate::commands::common::connect::{connect, disconnect, within};
+use crate::commands::common::values::timeout;
+use crate::commands::data::export;
+use crate::commands::data::import::{self, Import};
+use crate::commands::debug::replay;
+use crate::commands::function::{
+    client_gen, components, fuel_limit, logs, replay_call, sign, timers,
+};
 use crate::commands::{
-    audit, auth, backup, build, calls, changes, client_gen, cluster, components, dev, doctor,
-    export, from_node, fuel_limit, import, keys, leases, logs, node, replay, replay_call, restore,
-    sign, sql, status, table, test, timers, top, txn,
+    auth, backup, build, calls, changes, cluster, dev, keys, leases, node, sql, status, table,
+    test, top, txn,
 };
 use crate::failure::{EXIT_CODES, Failure};
 

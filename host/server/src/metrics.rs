@@ -3,7 +3,7 @@
 //! Supports two incompatible formats: text format 0.0.4, which the textfile collector and
 //! `promtool` read, and OpenMetrics 1.0. Guarantees that a metric family's help text is identical
 //! on all nodes, because the collector drops files with conflicting help text, and that labels
-//! contain no keys, values or public keys. Out of scope: output (`commands/metrics.rs`).
+//! contain no keys, values or public keys. Out of scope: output (the `aspen` crate).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

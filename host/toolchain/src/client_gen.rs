@@ -7,7 +7,7 @@
 //! call and compare with the current output. Guarantees identical, rustfmt-formatted output on
 //! every machine. WIT provides both names and comments, whereas a component provides only names. An
 //! uploaded component has no type names, so types are named after where they are used. The command
-//! is in `commands/client_gen.rs`.
+//! is in `commands/function/client_gen.rs`.
 
 pub mod error;
 

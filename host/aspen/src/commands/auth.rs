@@ -4,6 +4,8 @@
 //! that a change is in effect when the command exits. Out of scope: authorizing requests
 //! (`aspen-node`).
 
+pub mod audit;
+pub mod quota;
 mod holdings;
 mod keys;
 mod reports;
@@ -27,8 +29,7 @@ use self::holdings::{holdings, owner, release};
 use self::keys::{complete, new_key, rescue, ticket};
 pub(super) use self::reports::full_list;
 use self::reports::{list, log, usage, who};
-use crate::commands::values::{Limit, duration, limit, millis, name};
-use crate::commands::{audit, quota};
+use crate::commands::common::values::{Limit, duration, limit, millis, name};
 use crate::failure::Failure;
 use crate::print::{emit, print_json};
 

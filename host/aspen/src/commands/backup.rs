@@ -2,6 +2,9 @@
 
 #![expect(deprecated, reason = "only X25519 keys work with every age release")]
 
+pub mod from_node;
+pub mod restore;
+
 use std::fs::File;
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -13,12 +16,12 @@ use aspen_client::{Client, Timestamp};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::commands::backup_bar::{Bar, sizes};
-use crate::commands::from_node::FromNode;
-use crate::commands::metrics::check_metrics_file;
-use crate::commands::restore::Restore;
-use crate::commands::serving::{interruptible, keep_files_private, stop_signal};
-use crate::commands::values::{interval, past, rate};
+use crate::commands::backup::from_node::FromNode;
+use crate::commands::backup::restore::Restore;
+use crate::commands::cluster::metrics::check_metrics_file;
+use crate::commands::common::backup_bar::{Bar, sizes};
+use crate::commands::common::serving::{interruptible, keep_files_private, stop_signal};
+use crate::commands::common::values::{interval, past, rate};
 use crate::failure::Failure;
 use crate::print::{emit, exact_time, print_json, print_line, size};
 use aspen_backup::{

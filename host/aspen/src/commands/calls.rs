@@ -8,11 +8,11 @@ use aspen_core::access::RunMode;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
-use crate::commands::dry_run::{effects_json, print_effects};
-use crate::commands::idempotency::Idempotency;
-use crate::commands::names;
-use crate::commands::serving::{exit_on_signal_if_blocked, stop_signal};
-use crate::commands::values::{at, duration, key};
+use crate::commands::common::dry_run::{effects_json, print_effects};
+use crate::commands::common::idempotency::Idempotency;
+use crate::commands::common::names;
+use crate::commands::common::serving::{exit_on_signal_if_blocked, stop_signal};
+use crate::commands::common::values::{at, duration, key};
 use crate::failure::Failure;
 use crate::print::{print_json, print_line, try_print};
 use crate::rows::Rows;

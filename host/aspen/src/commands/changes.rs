@@ -10,8 +10,8 @@ use aspen_client::{
 use clap::Args;
 use serde_json::{Value as Json, json};
 
-use crate::commands::serving::{exit_on_signal_if_blocked, stop_signal};
-use crate::commands::values::{at, bytes, duration, key, millis, prefix};
+use crate::commands::common::serving::{exit_on_signal_if_blocked, stop_signal};
+use crate::commands::common::values::{at, bytes, duration, key, millis, prefix};
 use crate::failure::Failure;
 use crate::print::{bytes_json, exact_time, print_json, print_line, size, time, try_print, vals};
 use crate::rows::Rows;

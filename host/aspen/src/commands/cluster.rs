@@ -4,6 +4,13 @@
 //! replicas to move, printing progress to standard error every second. Ctrl-C stops only the wait:
 //! the move continues, and rerunning the command resumes waiting.
 
+pub mod checkup;
+pub mod doctor;
+pub mod metrics;
+pub mod reshard;
+pub mod verify;
+pub mod zones;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -16,8 +23,9 @@ use aspen_protocol::{ClusterInfo, ReplicaStatus};
 use clap::Subcommand;
 use serde_json::{Value as Json, json};
 
-use crate::commands::values::{node_number, shard_number};
-use crate::commands::{changes, checkup, doctor, metrics, reshard, restore, verify, zones};
+use crate::commands::backup::restore;
+use crate::commands::changes;
+use crate::commands::common::values::{node_number, shard_number};
 use crate::failure::Failure;
 use crate::print::{Table, emit, print_json, print_line, size, spaced};
 

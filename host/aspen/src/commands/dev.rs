@@ -1,13 +1,17 @@
 //! `aspen dev`: a development cluster in the foreground.
 
+pub mod reload;
+
 use std::path::PathBuf;
 
 use aspen_node::Timing;
 use clap::Args;
 
-use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
-use crate::commands::reload::{Project, Reload};
-use crate::commands::serving::{compile_in_subprocess, keep_files_private, ready, stop_signal};
+use crate::commands::common::full_disk::{restart_with_retry, space_reclaimed};
+use crate::commands::common::serving::{
+    compile_in_subprocess, keep_files_private, ready, stop_signal,
+};
+use crate::commands::dev::reload::{Project, Reload};
 use crate::failure::Failure;
 use aspen_server::dev::DevCluster;
 

@@ -13,10 +13,10 @@ use futures::FutureExt;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use crate::commands::connect::{disconnect, limits, with_ticket, within};
-use crate::commands::idempotency::Idempotency;
-use crate::commands::serving::interruptible;
-use crate::commands::values::{at, duration, key, prefix};
+use crate::commands::common::connect::{disconnect, limits, with_ticket, within};
+use crate::commands::common::idempotency::Idempotency;
+use crate::commands::common::serving::interruptible;
+use crate::commands::common::values::{at, duration, key, prefix};
 use crate::failure::Failure;
 use crate::print::{
     bytes_json, emit, print_bytes, print_json, print_line, progress_bar, try_print,

@@ -6,7 +6,7 @@ use aspen_client::{Client, Key, LeaseId};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 
-use crate::commands::values::{duration, key};
+use crate::commands::common::values::{duration, key};
 use crate::failure::Failure;
 use crate::print::{bytes_json, emit, print_json, print_line, time};
 use crate::txn_print::print_ms;

@@ -1,5 +1,8 @@
 //! `aspen node`: one node of a cluster in the foreground.
 
+pub mod memory;
+mod replace;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,14 +12,16 @@ use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
 use aspen_net::{Address, CongestionControl, Relay, Ticket};
 use clap::Args;
 
-use crate::commands::connect::{limits, read_ticket};
-use crate::commands::full_disk::{restart_with_retry, space_reclaimed};
-use crate::commands::memory::{memory_budget, memory_size, report_resident};
-use crate::commands::metrics::{check_metrics_file, maintain_file};
-use crate::commands::replace::{ensure_member, replace_node};
-use crate::commands::serving::{compile_in_subprocess, keep_files_private, ready, stop_signal};
-use crate::commands::timing::round_trip;
-use crate::commands::values::{duration, name, node_number};
+use crate::commands::cluster::metrics::{check_metrics_file, maintain_file};
+use crate::commands::common::connect::{limits, read_ticket};
+use crate::commands::common::full_disk::{restart_with_retry, space_reclaimed};
+use crate::commands::common::serving::{
+    compile_in_subprocess, keep_files_private, ready, stop_signal,
+};
+use crate::commands::common::values::{duration, name, node_number};
+use crate::commands::node::memory::{memory_budget, memory_size, report_resident};
+use crate::commands::node::replace::{ensure_member, replace_node};
+use crate::commands::status::timing::round_trip;
 use crate::failure::Failure;
 use aspen_server::listen_config::{ListenConfig, RelayChoice, advertised};
 use aspen_server::server::Server;

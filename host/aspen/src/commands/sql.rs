@@ -28,8 +28,8 @@ use aspen_client::{Client, ReadAt};
 use clap::Args;
 
 use self::output::Format;
-use crate::commands::serving::exit_on_signal_if_blocked;
-use crate::commands::values::at;
+use crate::commands::common::serving::exit_on_signal_if_blocked;
+use crate::commands::common::values::at;
 use crate::failure::Failure;
 
 const HELP: &str = r#"The dialect is SQLite's. Each statement reads one snapshot of all tables.

@@ -19,6 +19,10 @@
 //! `--shards` is given. `--json` prints every replica's own status, plus the horizon reported by
 //! the shard's leader.
 
+mod disk_use;
+mod paths;
+pub mod timing;
+
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -32,13 +36,10 @@ use clap::Args;
 use serde_json::{Value as Json, json};
 use tokio_real::time::{sleep, timeout};
 
-use crate::commands::connect::{poll_once, responses};
-use crate::commands::disk_use;
-use crate::commands::metrics::check_metrics_file;
-use crate::commands::paths;
-use crate::commands::timing;
-use crate::commands::values::interval;
-use crate::commands::zones;
+use crate::commands::cluster::metrics::check_metrics_file;
+use crate::commands::cluster::zones;
+use crate::commands::common::connect::{poll_once, responses};
+use crate::commands::common::values::interval;
 use crate::failure::Failure;
 use crate::print::{Table, print_json, print_line, size, time};
 use aspen_server::health::{Diagnosis, Observation, old_profiles, prefetch, round_trip_summary};

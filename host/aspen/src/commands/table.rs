@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 
 pub use self::read::descriptor;
-use crate::commands::schema_progress::{REPEAT, SchemaProgress, schema_text};
+use crate::commands::common::schema_progress::{REPEAT, SchemaProgress, schema_text};
 use crate::failure::Failure;
 use crate::print::{Table, bytes_json, emit, print_json, print_line};
 

@@ -15,8 +15,8 @@ use aspen_functions::STACK_BYTES;
 use clap::Args;
 use tokio::process::Command;
 
-use super::build::{self, Build};
-use super::serving::stop_signal;
+use crate::commands::build::{self, Build};
+use crate::commands::common::serving::stop_signal;
 use crate::failure::Failure;
 use crate::print::{Table, print_line};
 use aspen_toolchain::test_engine::{TestCall, TestEngine};
@@ -31,7 +31,7 @@ pub struct Test {
     #[arg(long)]
     pub calls: bool,
     /// The fuel per call, for an alias whose limit is changed with `aspen function limit`.
-    #[arg(long, value_parser = super::fuel_limit::fuel)]
+    #[arg(long, value_parser = crate::commands::function::fuel_limit::fuel)]
     pub fuel: Option<u64>,
     /// Cargo target directory for the component and the tests, as in `aspen build`.
     #[arg(long, env = "ASPEN_TARGET_DIR", hide_env_values = true, value_name = "DIR")]

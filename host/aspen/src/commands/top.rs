@@ -18,10 +18,10 @@ use tokio_real::sync::mpsc;
 use tokio_real::time::{sleep, timeout};
 use tokio_real::{self as tokio};
 
-use crate::commands::connect::{poll_once, responses};
+use crate::commands::common::connect::{poll_once, responses};
+use crate::commands::common::values::interval;
 use crate::commands::top::screen::Screen;
 use crate::commands::top::summary::{Sample, Summary};
-use crate::commands::values::interval;
 use crate::failure::Failure;
 
 /// `aspen top`

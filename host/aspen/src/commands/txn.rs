@@ -10,7 +10,7 @@ use aspen_core::limits::{TXN_BYTES_MAX, TXN_OPS_MAX};
 use clap::Args;
 use serde_json::{Value as Json, json};
 
-use crate::commands::idempotency::Idempotency;
+use crate::commands::common::idempotency::Idempotency;
 use crate::commands::keys::Force;
 use crate::failure::Failure;
 use crate::print::{bytes_json, print_json, print_line};

@@ -7,8 +7,8 @@ use aspen_client::{Client, Holdings, Owner};
 use serde_json::{Map, Value as Json, json};
 
 use super::reports::full_list;
-use crate::commands::connect::responses;
-use crate::commands::values::name;
+use crate::commands::common::connect::responses;
+use crate::commands::common::values::name;
 use crate::failure::Failure;
 use crate::print::{Table, print_json, print_line};
 

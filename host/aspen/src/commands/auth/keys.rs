@@ -6,7 +6,7 @@ use aspen_net::{PeerAddr, Relay, Secret, Ticket};
 use aspen_node::{Directory, DirectoryError, secret_file};
 use aspen_store::directory_of;
 
-use crate::commands::connect::{read_secret, read_ticket};
+use crate::commands::common::connect::{read_secret, read_ticket};
 use crate::failure::Failure;
 
 /// Returns the text of a ticket.

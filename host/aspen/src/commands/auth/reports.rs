@@ -9,9 +9,9 @@ use aspen_core::ids::{Name, Timestamp};
 use aspen_protocol::{BudgetUsage, ErrorReply};
 use serde_json::{Value as Json, json};
 
-use crate::commands::connect::responses;
-use crate::commands::quota;
-use crate::commands::values::now;
+use crate::commands::auth::quota;
+use crate::commands::common::connect::responses;
+use crate::commands::common::values::now;
 use crate::failure::Failure;
 use crate::print::{Table, emit, print_json, print_line, spaced, time};
 

@@ -24,7 +24,7 @@ use super::relation::{KEYS, Relation};
 use super::source::Source;
 use super::tokens::{Token, statements, tokens};
 use super::{convert, sum, vtab};
-use crate::commands::serving::interruptible;
+use crate::commands::common::serving::interruptible;
 use crate::commands::table::descriptor;
 use crate::failure::Failure;
 use crate::print::{print_line, progress_bar};

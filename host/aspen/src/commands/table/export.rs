@@ -20,9 +20,9 @@ use clap::{ArgGroup, Args};
 use tempfile::NamedTempFile;
 
 use super::read::descriptor;
-use crate::commands::export::{omitted_timers, warn_omitted};
-use crate::commands::serving::{exit_on_signal_if_blocked, interruptible};
-use crate::commands::values::at;
+use crate::commands::common::serving::{exit_on_signal_if_blocked, interruptible};
+use crate::commands::common::values::at;
+use crate::commands::data::export::{omitted_timers, warn_omitted};
 use crate::failure::Failure;
 use crate::print::{print_line, progress_bar, try_print};
 

@@ -16,8 +16,8 @@ use serde_json::json;
 use tokio_real::sync::mpsc;
 
 use super::read::descriptor;
-use crate::commands::import::open;
-use crate::commands::serving::{exit_on_signal_if_blocked, interruptible};
+use crate::commands::common::serving::{exit_on_signal_if_blocked, interruptible};
+use crate::commands::data::import::open;
 use crate::failure::Failure;
 use crate::print::{emit, print_json, progress_bar};
 

@@ -5,7 +5,7 @@ use aspen_client::tables::Job;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
-use crate::commands::schema_progress::{REPEAT, SchemaProgress, job_text};
+use crate::commands::common::schema_progress::{REPEAT, SchemaProgress, job_text};
 use crate::failure::Failure;
 use crate::print::{Table, emit, print_json, time};
 

@@ -10,8 +10,8 @@ use aspen_tables::layout;
 use aspen_tables::schema::{check_name, field};
 use clap::Args;
 
-use crate::commands::names::suggestion;
-use crate::commands::values::at;
+use crate::commands::common::names::suggestion;
+use crate::commands::common::values::at;
 use crate::failure::Failure;
 use crate::print::{print_line, try_print};
 

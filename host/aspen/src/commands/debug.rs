@@ -1,0 +1,3 @@
+//! `aspen debug`. `aspen debug route` is in `keys.rs`.
+
+pub mod replay;
