@@ -22,7 +22,11 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use snafu::{OptionExt, Snafu, ensure};
 
-use crate::limits::{COALESCE_BYTES_MAX, FRAME_HEADER_BYTES, READ_BYTES};
+use crate::limits::{FRAME_HEADER_BYTES, READ_BYTES};
+
+/// Bodies up to this size are coalesced before writing; larger ones are passed to QUIC without
+/// copying. Copying 4 KiB is cheaper than passing an extra chunk to QUIC.
+const COALESCE_BYTES_MAX: usize = 4 << 10;
 
 const LENGTH_BYTES: usize = 4;
 

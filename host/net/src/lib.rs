@@ -3,7 +3,7 @@
 //! Guarantees that a request either reaches the peer that holds the given key or fails once it
 //! stops making progress. Errors report whether the peer may have executed the request. Slow,
 //! oversized or malformed frames from one peer do not affect others. Every queue and buffer has a
-//! limit in [`limits`].
+//! limit; the shared ones are in [`limits`].
 //!
 //! Each combination of peer and [`Purpose`] has its own QUIC connection, so data does not delay
 //! heartbeats. Within a connection, large and small frames use separate streams. Peers are admitted

@@ -1,4 +1,4 @@
-//! All network limits, with their rationale and what happens when they are reached.
+//! The network limits that peers or modules share, or that users can observe.
 //!
 //! Wire limits are listed first. Both ends must agree on them, so changing one changes the
 //! protocol. The remaining limits, including timeouts, are local to each process.
@@ -64,10 +64,6 @@ pub const STREAM_BYTES_MAX: usize = 5 * FRAME_BYTES_MAX;
 /// `REQUESTS_IN_FLIGHT_MAX` * 16 KiB = 64 MiB per stream.
 pub const READ_BYTES: usize = 16 << 10;
 
-/// Bodies up to this size are coalesced before writing; larger ones are passed to QUIC without
-/// copying. Copying 4 KiB is cheaper than passing an extra chunk to QUIC.
-pub const COALESCE_BYTES_MAX: usize = 4 << 10;
-
 /// Maximum number of bytes that a peer may send before it is admitted. A hello frame needs 14
 /// bytes.
 pub const UNADMITTED_WINDOW_BYTES: u32 = 16 << 10;
@@ -82,25 +78,6 @@ const _: () = assert!(RECEIVE_WINDOW_BYTES / 1_200 / 2 < 1_024);
 
 /// Receive window of an admitted peer's connection. Neither of its two streams can exhaust it.
 pub const CONNECTION_WINDOW_BYTES: u32 = 2 * RECEIVE_WINDOW_BYTES;
-
-/// Minimum interval between reports that a frame is still arriving. Each report restarts the
-/// deadlines of the requests that wait for that frame.
-pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Shortest round-trip time at which BBR is used. On a shorter path, CUBIC recovers from a loss
-/// within milliseconds and needs less CPU time.
-pub const BBR_ROUND_TRIP_MIN: Duration = Duration::from_millis(5);
-
-/// How long a connection keeps its BBR model after the last backlog. A model that sees only light
-/// traffic underestimates the path's bandwidth.
-pub const BBR_IDLE_MAX: Duration = Duration::from_secs(2);
-
-/// Maximum number of bytes that QUIC buffers for retransmission per connection. Writers block when
-/// the buffer is full.
-pub const SEND_WINDOW_BYTES: u64 = 4 << 20;
-
-/// Maximum number of concurrent handshakes. Further connections are refused, and the peers retry.
-pub const HANDSHAKES_MAX: usize = 256;
 
 /// Maximum number of admitted connections from other nodes, three per node. They are counted
 /// separately from client connections, so that clients cannot lock nodes out.
@@ -132,12 +109,6 @@ pub const DEADLINE_MAX: Duration = Duration::from_secs(3_600);
 /// an old attempt would.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time allowed between a peer's first packet and its complete hello.
-pub const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Initial round-trip estimate, which determines when the first packets are retransmitted.
-pub const INITIAL_RTT: Duration = Duration::from_millis(100);
-
 /// A connection is considered lost after this long without a packet, if it is between nodes or has
 /// a request in flight. This is how a peer's crash is detected, even if the peer has restarted
 /// (iroh's stateless reset key does not survive a restart).
@@ -151,23 +122,9 @@ pub const SILENCE_MAX: Duration = Duration::from_millis(4_500);
 /// flight, chosen so that three are sent within `IDLE_TIMEOUT`.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(400);
 
-/// Interval between keep-alive packets from a client with no request in flight. At
-/// `KEEP_ALIVE_INTERVAL`, a thousand idle clients would use a third of a core on each node.
-pub const CLIENT_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
-
 /// QUIC's idle timeout for a client's connection. The first unanswered keep-alive packet restarts
 /// the timer, so a node frees the connection of a killed client within about 11 seconds.
 pub const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(6);
-
-/// A peer that reads nothing for this long is disconnected, because its pending replies consume
-/// memory in this process.
-pub const WRITE_STALL_MAX: Duration = Duration::from_secs(10);
-
-/// Grace period for tasks to exit when the transport closes, after which they are aborted.
-pub const CLOSE_GRACE: Duration = Duration::from_secs(1);
-
-/// How often `close` checks whether the socket is released, which usually takes under 1 ms.
-pub const SOCKET_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 const _: () = assert!(FRAME_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(BODY_BYTES_MAX <= REPLY_BYTES_MAX && BODY_BYTES_MAX <= STREAM_BYTES_MAX);

@@ -57,10 +57,16 @@ use links::{LinkEntry, Links};
 use traversal::Traversal;
 
 use crate::error::{NetError, TooLargeSnafu};
-use crate::limits::{BODY_BYTES_MAX, CLOSE_GRACE, DEADLINE_MAX, SOCKET_POLL_INTERVAL};
+use crate::limits::{BODY_BYTES_MAX, DEADLINE_MAX};
 use crate::peer::{PeerAddr, PeerId};
 use crate::relay::Relay;
 use crate::transport::{BoxFuture, Handler, NetworkPath, Purpose, Transport};
+
+/// Grace period for tasks to exit when the transport closes, after which they are aborted.
+const CLOSE_GRACE: Duration = Duration::from_secs(1);
+
+/// How often `close` checks whether the socket is released, which usually takes under 1 ms.
+const SOCKET_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Aspen's transport on UDP sockets.
 pub struct IrohTransport {

@@ -17,9 +17,19 @@ use tokio::time::Instant;
 use crate::config::directory::Identity;
 use crate::error::{NodeError, RaftSnafu};
 use crate::limits::{
-    APPEND_ENTRIES_MAX, DIGEST_CHECK_INTERVAL, HEARTBEAT_SHARE, LOG_BYTES_MAX, LOG_KEEP,
-    SCRUB_INTERVAL, SNAPSHOT_INTERVAL, VACUUM_INTERVAL,
+    APPEND_ENTRIES_MAX, DIGEST_CHECK_INTERVAL, HEARTBEAT_SHARE, LOG_BYTES_MAX, SCRUB_INTERVAL,
 };
+
+/// Number of log entries between snapshots. A batch counts as one entry.
+const SNAPSHOT_INTERVAL: u64 = 100_000;
+
+/// Number of entries kept in the log after a snapshot covers them, so that a node can catch up from
+/// the log after a brief outage. A batch counts as one entry.
+const LOG_KEEP: u64 = 20_000;
+
+/// How often a node vacuums its shards to reclaim disk space. Each pass flushes applied writes, so
+/// that deleted rows are reclaimed even if no more writes arrive.
+const VACUUM_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A node's timeouts, intervals and snapshot frequency.
 ///

@@ -6,6 +6,7 @@
 //! no-ops. After a service gap, leases first get a grace period (`replica/service.rs`).
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::apply::expired_keys;
 use aspen_core::entry::Command;
@@ -15,11 +16,12 @@ use aspen_core::view::View;
 use aspen_protocol::ErrorReply;
 use tokio::time::Instant;
 
-use crate::limits::{
-    EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, IDEMPOTENCY_EXPIRY_INTERVAL, LEASE_CHECKPOINT,
-};
+use crate::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LEASE_CHECKPOINT};
 use crate::replica::Replica;
 use crate::replication::{LocalNode, PeriodicWork};
+
+/// Interval between checks for expired idempotency keys. A delay only wastes disk space.
+const IDEMPOTENCY_EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What a pass looks for. Finding expired keys costs a read, so most passes skip them.
 #[derive(Clone, Copy, PartialEq)]

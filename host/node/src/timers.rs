@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::access::AccessList;
 use aspen_core::bug::{Bug, is_injected};
@@ -29,12 +30,23 @@ use crate::access::{self, KnownClient, Meter, budgets};
 use crate::cross_shard::{Waiter, locked_by, wait_for_writers};
 use crate::functions::{Estimate, Executor, FunctionRunner, is_preempted};
 use crate::group_commit::{GroupCommit, fire_cross_shard};
-use crate::limits::{
-    EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, RESERVE_WAIT, TIMER_BATCH_BYTES, TIMER_BATCH_MAX,
-    TIMER_LOOKAHEAD_MS, TIMER_REWIND_INTERVAL,
-};
+use crate::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, RESERVE_WAIT};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, PeriodicWork, synced_leader};
+
+/// Maximum number of timers that a leader proposes together. Other requests wait for one batch.
+const TIMER_BATCH_MAX: usize = 64;
+
+/// The size at which a batch of timers ends. Only large key scopes reach it.
+const TIMER_BATCH_BYTES: usize = 64 << 10;
+
+/// How far ahead a leader looks for the next timer, in milliseconds. Looking further would read
+/// the tombstones of more canceled timers.
+const TIMER_LOOKAHEAD_MS: u64 = 10_000;
+
+/// How often a leader rereads the timer index from its start. A timer that met a lock, was retried
+/// or was set in the past may wait this long.
+const TIMER_REWIND_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A leader's position in a shard's timers. It only avoids reads.
 #[derive(Default)]

@@ -12,15 +12,29 @@ use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use snafu::ResultExt;
 
 use crate::error::{FileSnafu, StoreError};
-use crate::limits::{
-    WRITE_BACK_BYTES, WRITE_BACK_CHECK_INTERVAL, WRITE_BACK_COST_BYTES, WRITE_BACK_WINDOW_BYTES,
-};
 use crate::throttle::IoThrottle;
+
+/// Size of the chunks in which state files are written back to disk. Writing one chunk delays a
+/// Raft log write by less than a millisecond.
+const WRITE_BACK_BYTES: u64 = 256 << 10;
+
+/// Amount of write-back in flight while throttling is suspended. It keeps the disk busy, and delays
+/// a Raft log write by a few milliseconds.
+const WRITE_BACK_WINDOW_BYTES: u64 = 1 << 20;
+
+/// Minimum interval between checks of a growing file's size. Each check is a system call, which
+/// costs more than copying a few small rows.
+const WRITE_BACK_CHECK_INTERVAL: Duration = Duration::from_micros(500);
+
+/// Number of bytes charged to the throttle for each write-back chunk. The resulting pause leaves
+/// the disk idle for a millisecond. The charge is less than the chunk size because each page is
+/// either clean or was already charged when it was written.
+const WRITE_BACK_COST_BYTES: u64 = 32 << 10;
 
 /// The suffix of a database's checkpoint marker.
 pub const CHECKPOINT_SUFFIX: &str = "-checkpoint";

@@ -16,7 +16,7 @@
 //! Start with [`ShardLog`], then [`StateMachine`].
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `limits`: all limits in the crate, with their rationale
+//! - `limits`: the limits that several modules share
 //! - `sync`: a lock helper and the completion sender
 //! - `runtime`: openraft's runtime, workers and their threads; the simulation's clock
 //! - `types`: the openraft type configuration

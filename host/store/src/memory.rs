@@ -15,13 +15,52 @@ use rusqlite::Connection;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::limits::{
-    IDLE_CONNECTIONS_MAX, LOG_CACHE_BYTES_MAX, LOG_CACHE_PERCENT, LOG_CHUNK_BYTES_MAX,
-    LOG_CHUNK_BYTES_MIN, LONG_READS_MAX, MEMORY_BYTES_DEFAULT, MEMORY_HIGH_PERCENT,
-    MEMORY_LOW_PERCENT, MEMTABLE_BUDGET_BYTES_MAX, MEMTABLE_BYTES_MIN, MEMTABLE_PERCENT,
-    PAGE_CACHE_BYTES_MAX, PAGE_CACHE_BYTES_MIN, PAGE_CACHE_PERCENT, READER_PAGE_CACHE_BYTES_MAX,
-    RECORD_CACHE_PERCENT, SHARE_PERCENT_MIN,
+    LOG_CACHE_BYTES_MAX, LOG_CHUNK_BYTES_MAX, MEMORY_BYTES_DEFAULT, MEMTABLE_BYTES_MIN,
+    MEMTABLE_PERCENT,
 };
 use crate::memtable::RecordCache;
+
+/// Maximum number of readers that run scans and other long reads. The rest stay available for gets,
+/// apply and replication.
+const LONG_READS_MAX: usize = 24;
+
+/// Percentage of the memory budget for the record cache.
+const RECORD_CACHE_PERCENT: u64 = 15;
+
+/// Percentage of the memory budget for SQLite's page caches. Half of it is for readers.
+const PAGE_CACHE_PERCENT: u64 = 10;
+
+/// Percentage of the memory budget for recent log entries.
+const LOG_CACHE_PERCENT: u64 = 4;
+
+/// Resident memory, as a percentage of the budget, above which all shares shrink.
+const MEMORY_HIGH_PERCENT: u64 = 90;
+
+/// Resident memory, as a percentage of the budget, below which the shares grow back. Above it, the
+/// allocator returns its unused memory to the operating system.
+const MEMORY_LOW_PERCENT: u64 = 75;
+
+/// The percentage of its normal size below which no share shrinks.
+const SHARE_PERCENT_MIN: u64 = 10;
+
+/// Largest share for memtables. It bounds the data that a node reapplies after a restart.
+const MEMTABLE_BUDGET_BYTES_MAX: u64 = 1 << 30;
+
+/// Smallest page cache of a connection. It holds the top levels of each B-tree.
+const PAGE_CACHE_BYTES_MIN: u64 = 64 << 10;
+
+/// Largest page cache for apply or a flush. It holds the interior pages of a few million keys.
+const PAGE_CACHE_BYTES_MAX: u64 = 16 << 20;
+
+/// Largest page cache of a reader's connection. Readers do not share their caches.
+const READER_PAGE_CACHE_BYTES_MAX: u64 = 2 << 20;
+
+/// Number of idle read connections that a node keeps, in addition to one for each replica.
+/// Reopening a connection takes about 170 microseconds.
+const IDLE_CONNECTIONS_MAX: usize = 96;
+
+/// A log read is also limited to the size of the replica's log cache, but not to less than this.
+const LOG_CHUNK_BYTES_MIN: usize = 64 << 10;
 
 /// The memory of one node. Clones share it.
 #[derive(Clone, Debug)]

@@ -29,12 +29,16 @@ use aspen_core::view::{Alias, Record};
 use bytes::Bytes;
 use indexmap::map::{Entry, IndexMap};
 
-use crate::limits::{MEMTABLE_RUN_KEYS, RECORD_OVERHEAD_BYTES};
+use crate::limits::RECORD_OVERHEAD_BYTES;
 
 pub use change_batch::ChangeBatch;
 pub use change_tail::{ChangeBatches, ChangeTail};
 pub use range_tombstones::{RangeTombstones, successor};
 pub use record_cache::RecordCache;
+
+/// Number of keys in one sorted run of a memtable. Sorting a run blocks apply or a scan for tens of
+/// milliseconds, and a scan merges all runs: at most 20 in the largest memtable.
+const MEMTABLE_RUN_KEYS: usize = 131_072;
 
 /// The writes from a run of consecutive entries.
 #[derive(Debug, Default)]

@@ -7,10 +7,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::limits::{
-    ALARM_WASTE_BYTES_MAX, ALARM_WASTE_DIVISOR, COPY_FREE_BYTES_MIN, JOURNAL_BYTES,
-    SMALL_DISK_DIVISOR, STATE_WASTE_BYTES_MAX,
-};
+use crate::limits::{JOURNAL_BYTES, STATE_WASTE_BYTES_MAX};
+
+/// Minimum free disk space that must remain after a state file is copied. This leaves space for
+/// the log and small flushes. It does not cover a full flush of a large state.
+const COPY_FREE_BYTES_MIN: u64 = 64 << 20;
+
+/// On a small disk, [`COPY_FREE_BYTES_MIN`] and `LOG_SEGMENT_BYTES` are reduced to the disk's
+/// size divided by this.
+const SMALL_DISK_DIVISOR: u64 = 32;
+
+/// Replaces [`STATE_WASTE_BYTES_MAX`] under the space alarm.
+const ALARM_WASTE_BYTES_MAX: u64 = 256 << 10;
+
+/// Under the space alarm, a state file or snapshot is rewritten if that reclaims the size of its
+/// data divided by this. Otherwise, half of the data would have to be deleted to free any space.
+const ALARM_WASTE_DIVISOR: u64 = 16;
 
 /// The capacity of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

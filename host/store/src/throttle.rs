@@ -17,11 +17,24 @@ use std::time::{Duration, Instant};
 
 use aspen_core::sync::Mutex;
 
-use crate::limits::{
-    THROTTLE_BURST_BYTES, THROTTLE_BYTES_PER_SECOND, THROTTLE_TICK, THROTTLE_WRITE_CREDIT,
-    YIELD_INTERVAL,
-};
+use crate::limits::THROTTLE_TICK;
 use crate::space::SpaceBudget;
+
+/// Base rate limit for a node's background I/O. At this rate, background work uses roughly a tenth
+/// of a CPU core.
+const THROTTLE_BYTES_PER_SECOND: u64 = 32 << 20;
+
+/// Number of additional bytes of background I/O allowed for each byte appended to the Raft log.
+/// This covers the flushes, snapshots, vacuums and log rewrites that the write later causes.
+const THROTTLE_WRITE_CREDIT: u64 = 16;
+
+/// Maximum I/O budget that the throttle accumulates while idle. It covers about two polling
+/// intervals, so no budget is lost when a task wakes up late.
+const THROTTLE_BURST_BYTES: u64 = 128 << 10;
+
+/// Time that a flush or a copy of the state runs before it yields its core to other threads. At
+/// four times this interval, about half of the gain in request throughput is lost.
+const YIELD_INTERVAL: Duration = Duration::from_micros(50);
 
 /// Limits the rate and disk space of one node's background I/O. Clones share the same budget.
 #[derive(Clone, Debug)]

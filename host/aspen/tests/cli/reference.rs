@@ -176,7 +176,8 @@ fn literal(name: &str, expression: &str) -> Option<String> {
 
 #[test]
 fn limits_page_matches_the_constants() {
-    let mut body = "This page lists the compile-time limits. For a summary, see the\n\
+    let mut body = "This page lists the compile-time limits that are replicated, shared between \
+        modules or\nvisible to users. For a summary, see the\n\
         [transaction and cluster limits](transaction-limits.md) and the\n\
         [function limits](function-limits.md).\n\n"
         .to_string();

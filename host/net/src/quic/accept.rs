@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::ids::Owner;
 use aspen_core::sync::Mutex;
@@ -31,13 +32,18 @@ use super::{
 };
 use crate::frame::{Frame, FrameError, FrameKind, encode_frames};
 use crate::limits::{
-    CLIENT_CONNECTIONS_MAX, CONNECTION_WINDOW_BYTES, FRAME_HEADER_BYTES, HANDSHAKES_MAX,
-    HELLO_TIMEOUT, NODE_CONNECTIONS_MAX, SMALL_BODY_BYTES_MAX, TENANT_BYTES_MAX,
-    TENANT_REQUESTS_MAX,
+    CLIENT_CONNECTIONS_MAX, CONNECTION_WINDOW_BYTES, FRAME_HEADER_BYTES, NODE_CONNECTIONS_MAX,
+    SMALL_BODY_BYTES_MAX, TENANT_BYTES_MAX, TENANT_REQUESTS_MAX,
 };
 use crate::peer::PeerId;
 use crate::pool::{PoolSlot, SharedPool};
 use crate::transport::{Handler, Origin, Purpose};
+
+/// Maximum number of concurrent handshakes. Further connections are refused, and the peers retry.
+const HANDSHAKES_MAX: usize = 256;
+
+/// Time allowed between a peer's first packet and its complete hello.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The server side of a transport: its handler, and the slots for incoming connections.
 pub(super) struct Server {

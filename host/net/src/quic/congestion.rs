@@ -19,7 +19,13 @@ use noq_proto::congestion::{
     Bbr3Config, Controller, ControllerFactory, ControllerMetrics, CubicConfig,
 };
 
-use crate::limits::{BBR_IDLE_MAX, BBR_ROUND_TRIP_MIN};
+/// Shortest round-trip time at which BBR is used. On a shorter path, CUBIC recovers from a loss
+/// within milliseconds and needs less CPU time.
+const BBR_ROUND_TRIP_MIN: Duration = Duration::from_millis(5);
+
+/// How long a connection keeps its BBR model after the last backlog. A model that sees only light
+/// traffic underestimates the path's bandwidth.
+const BBR_IDLE_MAX: Duration = Duration::from_secs(2);
 
 /// A window is paced at this multiple of one window per round trip (RFC 9002, section 7.7).
 const PACING_GAIN: f64 = 1.25;

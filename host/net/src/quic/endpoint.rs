@@ -26,11 +26,22 @@ use super::congestion::CongestionControl;
 use super::traversal::{DELEGATED_ALPN, Traversal};
 use crate::error::{Cause, NetError};
 use crate::limits::{
-    CLIENT_IDLE_TIMEOUT, CLIENT_KEEP_ALIVE_INTERVAL, IDLE_TIMEOUT, INITIAL_RTT,
-    KEEP_ALIVE_INTERVAL, RECEIVE_WINDOW_BYTES, SEND_WINDOW_BYTES, UNADMITTED_WINDOW_BYTES,
+    CLIENT_IDLE_TIMEOUT, IDLE_TIMEOUT, KEEP_ALIVE_INTERVAL, RECEIVE_WINDOW_BYTES,
+    UNADMITTED_WINDOW_BYTES,
 };
 use crate::secret::Secret;
 use crate::transport::Purpose;
+
+/// Maximum number of bytes that QUIC buffers for retransmission per connection. Writers block when
+/// the buffer is full.
+const SEND_WINDOW_BYTES: u64 = 4 << 20;
+
+/// Initial round-trip estimate, which determines when the first packets are retransmitted.
+const INITIAL_RTT: Duration = Duration::from_millis(100);
+
+/// Interval between keep-alive packets from a client with no request in flight. At
+/// `KEEP_ALIVE_INTERVAL`, a thousand idle clients would use a third of a core on each node.
+const CLIENT_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The identity of this process and the address that it listens on.
 #[derive(Clone, Debug)]

@@ -10,6 +10,7 @@
 //! frame holds its share of that budget until it is written or dropped. In addition, the main
 //! stream may hold the unwritten part of one lone frame.
 
+use std::time::Duration;
 use std::{mem, sync::Arc};
 
 use aspen_core::sync::Mutex;
@@ -25,7 +26,11 @@ use tokio_real::{
 
 use super::close::ConnectionEnd;
 use crate::frame::{Frame, FrameKind, encode_frames};
-use crate::limits::{FRAME_BYTES_MAX, SMALL_BODY_BYTES_MAX, STREAM_BYTES_MAX, WRITE_STALL_MAX};
+use crate::limits::{FRAME_BYTES_MAX, SMALL_BODY_BYTES_MAX, STREAM_BYTES_MAX};
+
+/// A peer that reads nothing for this long is disconnected, because its pending replies consume
+/// memory in this process.
+const WRITE_STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The frames waiting to be written to a connection.
 #[derive(Debug)]

@@ -1,11 +1,17 @@
 //! Reads frames from a QUIC stream, at either end of a connection.
 
+use std::time::Duration;
+
 use iroh::endpoint::{Connection, RecvStream};
 use tokio_real::{io::AsyncReadExt, time::Instant};
 
 use super::close::ConnectionEnd;
 use crate::frame::{Frame, FrameDecoder, FrameError, FrameKind};
-use crate::limits::{FRAME_HEADER_BYTES, HELLO_BYTES_MAX, PROGRESS_INTERVAL};
+use crate::limits::{FRAME_HEADER_BYTES, HELLO_BYTES_MAX};
+
+/// Minimum interval between reports that a frame is still arriving. Each report restarts the
+/// deadlines of the requests that wait for that frame.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The receiving half of a stream.
 pub(super) struct FrameReader {

@@ -11,6 +11,7 @@
 //! created; until then, all clients share one key.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::access::{AuditEvent, AuditKind};
 use aspen_core::codec::decode;
@@ -26,10 +27,20 @@ use tokio::time::sleep;
 
 use crate::access::audit_queue::AuditQueue;
 use crate::access::control::AccessControl;
-use crate::limits::{AUDIT_PAGE_EVENTS, AUDIT_PAUSE, AUDIT_REPEAT_MS};
 use crate::replica::failed;
 use crate::replication::system::{key_of, write_of};
 use crate::replication::{LocalNode, system};
+
+/// Pause after writing denied requests to the audit log. Even a flood of denials produces only two
+/// log entries per interval.
+const AUDIT_PAUSE: Duration = Duration::from_secs(1);
+
+/// Window in milliseconds for deduplicating audit events. The same change arrives once per shard
+/// and per attempt.
+const AUDIT_REPEAT_MS: u64 = 60_000;
+
+/// Maximum number of audit events per response. This keeps a response under 1 MB.
+const AUDIT_PAGE_EVENTS: usize = 1000;
 
 /// The most recent audit event of one kind, with its sequence number.
 type Head = Option<(u64, AuditEvent)>;

@@ -21,11 +21,12 @@ use tokio::time::{Instant, sleep};
 use crate::access::budgets::BUDGETS_KEY;
 use crate::access::control::AccessControl;
 use crate::access::list_cache::{is_settled, reload_list};
-use crate::limits::{
-    ACCESS_AGE_MARGIN, ACCESS_AGE_MAX, LEADER_RETRY, PEER_QUERY_WAIT, REQUEST_ROUND_TRIPS,
-};
+use crate::limits::{ACCESS_AGE_MAX, LEADER_RETRY, PEER_QUERY_WAIT, REQUEST_ROUND_TRIPS};
 use crate::placement::reload_map;
 use crate::replication::{LocalNode, system};
+
+/// Margin added to [`ACCESS_AGE_MAX`] to allow for clock drift.
+const ACCESS_AGE_MARGIN: Duration = Duration::from_secs(1);
 
 /// Returns the access list. Non-administrators see only the entries that apply to them.
 pub async fn list(

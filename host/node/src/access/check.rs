@@ -7,6 +7,7 @@
 //! failures.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;
@@ -19,8 +20,11 @@ use tokio::time::{Instant, timeout};
 use crate::access::control::AccessControl;
 use crate::access::list_cache::{reload_list, write_marker};
 use crate::access::usage::KnownClient;
-use crate::limits::{ACCESS_AGE_MAX, ACCESS_TRY_WAIT, REQUEST_ROUND_TRIPS};
+use crate::limits::{ACCESS_AGE_MAX, REQUEST_ROUND_TRIPS};
 use crate::replication::LocalNode;
+
+/// How long a request about the node itself waits for the latest access list.
+const ACCESS_TRY_WAIT: Duration = Duration::from_millis(500);
 
 /// Returns the client with this key, if it currently has permissions.
 pub fn allowed(access: &AccessControl, from: PeerId) -> Result<Arc<KnownClient>, ErrorReply> {

@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 use std::sync::Weak;
+use std::time::Duration;
 
 use aspen_core::access::ACCESS_KEY;
 use tokio::time::{Instant, sleep, timeout};
@@ -13,9 +14,13 @@ use crate::access::budgets;
 use crate::access::control::AccessControl;
 use crate::config::directory::{remove_file, replace};
 use crate::error::DirectoryError;
-use crate::limits::{ACCESS_SETTLE_WAIT, POLL_INTERVAL};
+use crate::limits::POLL_INTERVAL;
 use crate::replication::system::{SystemValue, stored};
 use crate::replication::{LocalNode, system};
+
+/// When a node is asked to confirm an access list change, how long it waits for requests that
+/// started under the old permissions to finish. The affected clients are disconnected immediately.
+const ACCESS_SETTLE_WAIT: Duration = Duration::from_secs(1);
 
 /// Initializes the local copy from the access list on disk, or from the marker file if there was no
 /// list.

@@ -7,14 +7,18 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, Owner, ShardId};
 
 use crate::access::grants::Grants;
-use crate::limits::METERING_INTERVAL;
 use crate::replica::Replica;
 use crate::replication::{LocalNode, PeriodicWork};
+
+/// Interval at which a leader compares the budgets in its shard with those in the access list,
+/// and pauses the tenants that add to the change log too fast.
+const METERING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Updates the shards that this node leads, until the node is dropped.
 pub async fn replicate_budgets(node: Weak<LocalNode>, grants: Arc<Grants>) {

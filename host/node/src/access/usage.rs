@@ -23,9 +23,15 @@ use aspen_protocol::{BudgetUsage, ClientUsage, ErrorReply};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::limits::{
-    BUDGET_BURST, BUDGET_WAIT, LARGE_RESPONSE_BYTES, TENANT_RESPONSE_BYTES_MAX, UPKEEP_UNITS_MIN,
-};
+use crate::limits::{BUDGET_BURST, BUDGET_WAIT, TENANT_RESPONSE_BYTES_MAX};
+
+/// Minimum budget, in work units per second, for keep-alives and sessions. A client with a tiny
+/// budget must still be able to open sessions and renew a few leases.
+const UPKEEP_UNITS_MIN: u32 = 100;
+
+/// Size at which a response counts toward the per-tenant limit on unsent responses. Smaller
+/// responses are exempt, because the transport already limits how many can be pending.
+const LARGE_RESPONSE_BYTES: usize = 16 << 10;
 
 /// A client key in the access list.
 pub struct KnownClient {

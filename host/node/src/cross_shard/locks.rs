@@ -15,12 +15,14 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::cross_shard::attempts::Attempts;
-use crate::limits::{
-    FINISH_WAIT, LOCK_RESOLVE_DELAY, LOCKED_WAIT, OPERATION_ROUND_TRIPS, TENANT_RESERVATION_MAX,
-};
+use crate::limits::{FINISH_WAIT, LOCKED_WAIT, OPERATION_ROUND_TRIPS, TENANT_RESERVATION_MAX};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::{Replica, ReplicaError, WaiterId};
 use crate::replication::{LocalNode, send_to_leader};
+
+/// How long a request waits on a lock before the node queries the transaction's decision. This is
+/// longer than a transaction normally takes.
+const LOCK_RESOLVE_DELAY: Duration = Duration::from_millis(250);
 
 /// If the outcome says that the entry was blocked by a lock, returns the transaction that holds the
 /// lock.

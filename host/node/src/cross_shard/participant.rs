@@ -15,9 +15,12 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
 use crate::cross_shard::locks::unlocked;
-use crate::limits::{PREPARE_WAIT, REQUEST_ROUND_TRIPS, RESERVE_WAIT, WAITER_RETRY_WAIT};
+use crate::limits::{PREPARE_WAIT, REQUEST_ROUND_TRIPS, RESERVE_WAIT};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::LocalNode;
+
+/// How long an attempt waits for older single-shard requests to retry.
+const WAITER_RETRY_WAIT: Duration = Duration::from_millis(100);
 
 /// Proposes a command for another node, and returns its encoded outcome.
 pub async fn propose(

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, ShardId, TxnId};
@@ -16,9 +17,13 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use crate::cross_shard::attempts::Attempts;
 use crate::cross_shard::driver::propose_on;
 use crate::cross_shard::locks::resolve;
-use crate::limits::{FINISH_WAIT, SWEEP_INTERVAL};
+use crate::limits::FINISH_WAIT;
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::LocalNode;
+
+/// How often a leader sweeps for abandoned cross-shard transactions. A transaction found by two
+/// consecutive sweeps is considered abandoned.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Transactions found by the previous sweep. Only those seen again are considered abandoned.
 type Sightings = BTreeSet<(ShardId, TxnId)>;

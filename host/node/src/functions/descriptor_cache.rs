@@ -13,7 +13,11 @@ use aspen_core::key::Key;
 use aspen_core::placement::is_descriptor_key;
 use aspen_core::sync::Mutex;
 
-use crate::limits::{CACHED_DESCRIPTOR_BYTES_MAX, CACHED_DESCRIPTORS_MAX};
+/// Maximum number of table descriptors of other nodes' shards that a node caches for its calls.
+const CACHED_DESCRIPTORS_MAX: usize = 1024;
+
+/// The largest descriptor that is cached, so that the cache takes at most 16 MiB.
+const CACHED_DESCRIPTOR_BYTES_MAX: usize = 16 << 10;
 
 /// The cache of one node. A descriptor's key identifies its shard. A shard that a reshard adds
 /// gets the descriptor with shard 0's revision, so a revision identifies it only within a layout.

@@ -19,7 +19,9 @@ use aspen_functions::STACK_BYTES;
 use aspen_protocol::ErrorReply;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::limits::LARGE_GUEST_THREAD_WEIGHT;
+/// The number of threads that a large component counts as. The runtime has a quarter as many
+/// instances for those.
+const LARGE_GUEST_THREAD_WEIGHT: u32 = 4;
 
 type Work = Box<dyn FnOnce() + Send>;
 

@@ -25,9 +25,15 @@ use crate::functions::descriptor_cache::DescriptorCache;
 use crate::functions::guest_threads::GuestThreads;
 use crate::functions::scheduler::{Estimate, Executor, Scheduler};
 use crate::functions::seeds::Seeds;
-use crate::limits::{CALL_THREADS, GROUP_THREADS};
 use crate::replica::Replica;
 use crate::replication::LocalNode;
+
+/// The number of threads for the first runs of cross-shard calls, and for cross-shard queries.
+const CALL_THREADS: usize = 16;
+
+/// The number of threads for sequencing groups. With [`CALL_THREADS`], they use at most three
+/// quarters of the runtime's instances.
+const GROUP_THREADS: usize = 8;
 
 /// Everything needed to authorize, admit and run a function call.
 pub struct FunctionRunner {

@@ -27,9 +27,12 @@ pub use self::queues::Executor;
 
 use self::costs::{Costs, FunctionId};
 use self::queues::{Demand, Queues, Ticket};
-use crate::limits::{QUANTUM_FUEL_PER_NANO, QUEUE_WAIT, SCHEDULER_SWEEP_INTERVAL, SCHEDULER_TICK};
+use crate::limits::{QUANTUM_FUEL_PER_NANO, QUEUE_WAIT, SCHEDULER_SWEEP_INTERVAL};
 use crate::replica::Replica;
 use crate::replication::LocalNode;
+
+/// How often the scheduler checks whether throttled calls may start.
+const SCHEDULER_TICK: Duration = Duration::from_micros(500);
 
 /// A node's scheduler.
 pub struct Scheduler {

@@ -33,13 +33,29 @@ use tokio::time::{Instant, timeout};
 use crate::cross_shard::drive;
 use crate::functions::{FunctionRunner, ReadState, Revisions, ShardReads, cost_of, with_shards};
 use crate::group_commit::queues::{GroupQueues, Pending, QueueId, Verdict};
-use crate::limits::{
-    CALL_TIME_RUNS_MAX, CONTENDED_GROUP_WAIT, GROUP_WAIT, GROUPS_IN_FLIGHT_MAX, LOG_WORK,
-    OPERATION_ROUND_TRIPS, PREPARE_WAIT, RESERVE_ROUNDS_MAX,
-};
+use crate::limits::{LOG_WORK, OPERATION_ROUND_TRIPS, PREPARE_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::Replica;
 use crate::replication::{local_leader, send_to_leader};
+
+/// Maximum number of times that an attempt reserves keys. Each round fixes at least one more of a
+/// function's dependent reads.
+const RESERVE_ROUNDS_MAX: usize = 16;
+
+/// How long a group waits at least for the decision on its predecessor. It waits longer if the last
+/// group was slow for another reason than the network.
+const GROUP_WAIT: Duration = Duration::from_millis(10);
+
+/// Like [`GROUP_WAIT`], under contention and on overloaded nodes. The groups would run one after
+/// another anyway, and fewer, larger ones finish sooner.
+const CONTENDED_GROUP_WAIT: Duration = Duration::from_millis(250);
+
+/// Maximum number of undecided groups in one coordinator's queue for one principal.
+const GROUPS_IN_FLIGHT_MAX: usize = 8;
+
+/// Maximum number of runs of a call in one attempt. It runs again if it has read the time, and then
+/// a record that may be newer.
+const CALL_TIME_RUNS_MAX: usize = 8;
 
 /// The cross-shard transactions that this node coordinates.
 pub struct GroupCommit {

@@ -17,7 +17,9 @@ use aspen_core::sync::Mutex;
 use aspen_protocol::ErrorReply;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::limits::CONTENDED_GROUPS;
+/// The number of groups that reserve their keys after one that met contention. A reservation costs
+/// one round trip, and a failed attempt costs two.
+const CONTENDED_GROUPS: u32 = 4;
 
 /// A coordinator's shard, a principal, and the layout by which the transactions were split.
 pub type QueueId = (ShardId, Owner, LayoutId);

@@ -38,13 +38,17 @@ use crate::functions::{
 use crate::group_commit::groups::{GroupCommit, submit};
 use crate::group_commit::queues::Pending;
 use crate::limits::{
-    BATCH_LOCK_WAIT, BATCHED_CALL_MAX, CONFLICTS_MIN, CROSS_SHARD_WAIT, LOG_WORK, PREPARE_WAIT,
+    BATCH_LOCK_WAIT, BATCHED_CALL_MAX, CROSS_SHARD_WAIT, LOG_WORK, PREPARE_WAIT,
     REQUEST_ROUND_TRIPS, RESERVE_WAIT,
 };
 use crate::peer::{LeaderReply, LeaderRequest, ViewReply, ViewStep};
 use crate::reads::no_response;
 use crate::replica::Replica;
 use crate::replication::{local_leader, send_to_leader};
+
+/// The number of conflicts for which a transaction is retried even after [`CROSS_SHARD_WAIT`], so
+/// that a slow function gets to reserve all of its keys with its original priority.
+const CONFLICTS_MIN: u32 = 4;
 
 /// An encoded outcome, or an error.
 type Response = Result<Bytes, ErrorReply>;

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Revision, ShardId};
@@ -17,13 +18,15 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{
-    CHANGED_KEYS_WAIT, CHANGES_PAUSE, CHANGES_READ_BYTES, LIVE_STALE_MS_MAX, LIVE_SWEEP_INTERVAL,
-    PREPARE_WAIT,
+    CHANGES_PAUSE, CHANGES_READ_BYTES, LIVE_STALE_MS_MAX, LIVE_SWEEP_INTERVAL, PREPARE_WAIT,
 };
 use crate::live::range_index::RangeIndex;
 use crate::peer::{ChangedKeys, LeaderReply, LeaderRequest};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::{LocalNode, send_to_leader};
+
+/// How long a leader holds a request for changed keys. Less than `LEADER_ATTEMPT_WAIT`.
+const CHANGED_KEYS_WAIT: Duration = Duration::from_secs(1);
 
 /// Follows one shard while any read set is registered.
 pub struct Follower {

@@ -27,13 +27,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::access::{Sender, scope_of};
 use crate::functions::{Dependencies, FunctionRunner, query_tracked, respond};
-use crate::limits::{
-    LIVE_BYTES_MAX, LIVE_CLOCK_INTERVAL, LIVE_IDLE_MAX, LIVE_RANGE_BYTES, LIVE_SLOT_BYTES,
-    LIVE_STALE_MS_MAX, LIVE_SWEEP_INTERVAL,
-};
+use crate::limits::{LIVE_BYTES_MAX, LIVE_IDLE_MAX, LIVE_STALE_MS_MAX, LIVE_SWEEP_INTERVAL};
 use crate::live::follower::{Follower, Reader};
 use crate::live::series::{Deployment, Evaluation, Series};
 use crate::replication::{LocalNode, local_leader};
+
+/// The granularity at which the memory of a live query is accounted: its read set and result.
+const LIVE_SLOT_BYTES: usize = 2 << 10;
+
+/// Approximate memory that one key or range of a read set needs besides its bounds.
+const LIVE_RANGE_BYTES: usize = 256;
+
+/// How long the result of a live query that read the time stays valid.
+const LIVE_CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Within a series, the local state is recent enough, which saves a round trip to a quorum.
 const RECENT: Consistency = Consistency::Stale { max_age_ms: LIVE_STALE_MS_MAX };

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
+use std::time::Duration;
 
 use aspen_core::codec::decode;
 use aspen_core::entry::{Outcome, OutcomeKind};
@@ -17,11 +18,19 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::access::Grants;
-use crate::limits::{CLIENTS_MEASURED_MAX, GATE_MAX, RATE_INTERVAL, REQUEST_ROUND_TRIPS};
+use crate::limits::{CLIENTS_MEASURED_MAX, REQUEST_ROUND_TRIPS};
 use crate::monitoring::recorder::RequestRecorder;
 use crate::monitoring::status::disk_use;
 use crate::reads::WatchLag;
 use crate::replication::LocalNode;
+
+/// Maximum time for which a shard stops applying entries while a view is pinned on all shards,
+/// which usually takes a few milliseconds. On timeout, opening the view is retried. The timeout is
+/// checked every [`RATE_INTERVAL`], so the pause may exceed it by up to that interval.
+const GATE_MAX: Duration = Duration::from_secs(1);
+
+/// How often each replica's last applied index is sampled.
+const RATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns this node's metrics.
 pub async fn metrics(

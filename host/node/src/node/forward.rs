@@ -20,10 +20,15 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 
 use crate::access::{admit_connection, audit, revoked};
-use crate::limits::{FORWARDED_POLL_BYTES_MAX, FORWARDED_UNIT_BYTES};
 use crate::monitoring::kind_of;
 use crate::node::dispatch::Features;
 use crate::node::serve::{reject, serve};
+
+/// A forwarded long poll above this size counts as an ordinary request.
+const FORWARDED_POLL_BYTES_MAX: usize = 4 << 10;
+
+/// A forwarded request counts as one more request for each multiple of this size.
+const FORWARDED_UNIT_BYTES: usize = 16 << 10;
 
 /// Handles either hop of a forwarded batch.
 pub async fn serve_hop(features: &Features, from: Origin, hop: Hop, batch: Bytes) -> Bytes {

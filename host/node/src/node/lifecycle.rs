@@ -33,7 +33,7 @@ use crate::cross_shard::Attempts;
 use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
 use crate::functions::{Executor, FunctionRunner, Scheduler};
 use crate::group_commit::GroupCommit;
-use crate::limits::{BOOTSTRAP_WAIT, CONCURRENT_OPENS_MAX, FORWARDED_REQUESTS_MAX, HANDOVER_WAIT};
+use crate::limits::HANDOVER_WAIT;
 use crate::monitoring::RequestRecorder;
 use crate::node::dispatch::Features;
 use crate::node::forward::serve_hop;
@@ -44,6 +44,19 @@ use crate::reads::WatchLag;
 use crate::replica::{HeldResources, NodeClock, Replica};
 use crate::replication::{LocalNode, ReplicaOpener, local_leader};
 use crate::{access, cross_shard, monitoring, placement, replication};
+
+/// How long to wait for all shards in a new cluster to elect leaders. After that the node reports
+/// ready anyway, and requests wait for the leaders.
+const BOOTSTRAP_WAIT: Duration = Duration::from_secs(10);
+
+/// Maximum number of forwarded long polls, and of other forwarded requests, that a node serves at
+/// once. Both fit in one connection, so that no tenant can block a forwarder's connection.
+const FORWARDED_REQUESTS_MAX: usize = 2_048;
+
+/// Maximum number of shards opened concurrently. Each shard is opened on a thread, and threads
+/// allocate from separate memory pools: opening 256 idle shards simultaneously used 10% more
+/// memory.
+const CONCURRENT_OPENS_MAX: usize = 4;
 
 /// A running node: replicas of many shards, each a member of its shard's Raft group, behind one
 /// interface ([`aspen_client::KeyValueStore`]).

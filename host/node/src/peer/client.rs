@@ -14,8 +14,8 @@ use snafu::Snafu;
 use tokio::time::timeout;
 
 use crate::limits::{
-    APPEND_WAIT, CLOCK_WAIT, DIGEST_WAIT, FRESHNESS_INTERVAL, HEARTBEAT_ROUND_TRIPS, HOST_WAIT,
-    PEER_QUERY_WAIT, PING_WAIT, SNAPSHOT_CHUNK_WAIT,
+    APPEND_WAIT, FRESHNESS_INTERVAL, HEARTBEAT_ROUND_TRIPS, HOST_WAIT, PEER_QUERY_WAIT,
+    SNAPSHOT_CHUNK_WAIT,
 };
 use crate::peer::leader_message::{LeaderReply, LeaderRequest};
 use crate::peer::message::{
@@ -24,6 +24,16 @@ use crate::peer::message::{
 };
 use crate::peer::snapshot_message::{SnapshotPart, SnapshotPartRequest};
 use crate::peer::timing::NetworkTiming;
+
+/// Timeout for reading a peer's clock. It is no longer than the election timeout, in case a node is
+/// down. A reading is off by at most half the round-trip time.
+const CLOCK_WAIT: Duration = Duration::from_millis(250);
+
+/// Timeout for fetching another replica's digests.
+const DIGEST_WAIT: Duration = Duration::from_secs(2);
+
+/// Timeout for a ping, including the time to connect.
+const PING_WAIT: Duration = Duration::from_secs(3);
 
 /// Creates connections to a shard's remote replicas.
 #[derive(Clone)]

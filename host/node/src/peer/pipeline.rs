@@ -23,10 +23,28 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::limits::{
-    APPEND_BYTES_MAX, APPEND_PROBE_BYTES, APPEND_WINDOW_BYTES, APPENDS_IN_FLIGHT_MAX, COMMIT_WAIT,
-    PIPELINE_DELAY,
-};
+use crate::limits::PIPELINE_DELAY;
+
+/// Maximum total size of the entries in one Raft message. A message that exceeds this by one entry
+/// still fits in an 8 MiB frame.
+const APPEND_BYTES_MAX: usize = 1 << 20;
+
+/// How long a leader waits for more entries before sending a follower a message that carries only
+/// the commit index. A client issuing back-to-back requests sends its next one within a millisecond
+/// or two.
+const COMMIT_WAIT: Duration = Duration::from_millis(5);
+
+/// Maximum size of the first append to a follower, unless one entry is larger. The follower may
+/// reject it or already have its entries.
+const APPEND_PROBE_BYTES: usize = 8 << 10;
+
+/// Maximum number of a shard's appends in flight to one follower. With one append per
+/// `BATCH_WAIT`, this fills a round trip of 320 ms.
+const APPENDS_IN_FLIGHT_MAX: usize = 32;
+
+/// No further append is sent to a follower while this many bytes of a shard are in flight to it.
+/// This exceeds the transport's receive window.
+const APPEND_WINDOW_BYTES: usize = 3 << 20;
 
 /// A request to append entries.
 pub type Append = AppendEntriesRequest<TypeConfig>;

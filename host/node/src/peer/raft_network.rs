@@ -24,13 +24,17 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::limits::{
     SNAPSHOT_BYTES_PER_SECOND, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_WAIT,
-    SNAPSHOT_CHUNKS_IN_FLIGHT_MAX, SNAPSHOT_INSTALL_BYTES_PER_SECOND,
+    SNAPSHOT_CHUNKS_IN_FLIGHT_MAX,
 };
 use crate::peer::append::{Metrics, RemoteFollower};
 use crate::peer::client::ShardNetwork;
 use crate::peer::message::PeerMessage;
 use crate::peer::pipeline::{Append, Appended, Follower, pipeline};
 use crate::peer::snapshot_message::{SnapshotChunk, SnapshotProgress, chunk_offsets};
+
+/// The slowest rate at which a replica is expected to install a snapshot. The response to the last
+/// chunk follows the installation, and a timeout makes the leader send the whole snapshot again.
+const SNAPSHOT_INSTALL_BYTES_PER_SECOND: u64 = 8 << 20;
 
 /// Creates Raft's connections to the other members of a group.
 pub struct RaftNetwork {

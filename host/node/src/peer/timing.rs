@@ -17,9 +17,11 @@ use aspen_protocol::TimingStatus;
 use aspen_store::TimeScale;
 use tokio::time::Instant;
 
-use crate::limits::{
-    HEARTBEAT_ROUND_TRIPS, HEARTBEAT_SHARE, LATE_HEARTBEAT_AGE_MAX, ROUND_TRIP_MAX,
-};
+use crate::limits::{HEARTBEAT_ROUND_TRIPS, HEARTBEAT_SHARE, ROUND_TRIP_MAX};
+
+/// How long a late response to a heartbeat extends the leader's timeouts. If the delay lasts, pings
+/// have measured it by then.
+const LATE_HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// A node's current timeouts.
 pub struct NetworkTiming {

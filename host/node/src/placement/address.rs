@@ -13,6 +13,7 @@
 //! (`peer/membership.rs`).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::ShardId;
@@ -23,10 +24,17 @@ use bytes::Bytes;
 use futures::future::join;
 use futures::stream::{FuturesUnordered, StreamExt};
 
-use crate::limits::{ANNOUNCE_ADDRESSES_MAX, PEER_QUERY_WAIT, PROBE_WAIT};
+use crate::limits::PEER_QUERY_WAIT;
 use crate::peer::{Envelope, Membership, PeerError, PeerMessage, parse_address};
 use crate::placement::map::update;
 use crate::replication::LocalNode;
+
+/// Maximum number of addresses contacted per round to announce a new address: four for each of 16
+/// members. The next round starts seconds later.
+const ANNOUNCE_ADDRESSES_MAX: usize = 64;
+
+/// Timeout when probing for another process running as the same node.
+const PROBE_WAIT: Duration = Duration::from_secs(2);
 
 /// Returns true if a process holding `node`'s key responds at the node's address. This detects an
 /// attempt to start a copy of a running node's data directory. `outsider` must use a different key

@@ -8,15 +8,30 @@
 //! fast enough or unresponsive does not slow them. Out of scope: voters that lag, because one slow
 //! machine must not slow the shard.
 
+use std::time::Duration;
+
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{
-    CATCH_UP_PERIOD, CATCH_UP_SAMPLE_MIN, CATCH_UP_SHARE_MIN, CATCH_UP_STALL_MAX,
-    CATCH_UP_WRITE_RATIO, CAUGHT_UP_LAG_MAX,
-};
+use crate::limits::CAUGHT_UP_LAG_MAX;
 use crate::replica::{Progress, Replica};
+
+/// While a learner catches up, clients are slowed to this fraction of the entries that it receives.
+const CATCH_UP_WRITE_RATIO: f64 = 2.0 / 3.0;
+
+/// The period over which a leader limits the writes while a learner catches up.
+const CATCH_UP_PERIOD: Duration = Duration::from_millis(200);
+
+/// The shortest time over which the rates of the clients and of a learner are compared.
+const CATCH_UP_SAMPLE_MIN: Duration = Duration::from_secs(1);
+
+/// The share of their former rate that clients keep, however slow a learner is.
+const CATCH_UP_SHARE_MIN: f64 = 1.0 / 3.0;
+
+/// A learner that receives no entries for this long stops slowing the clients. Applying one message
+/// of `APPEND_ENTRIES_MAX` calls can take a minute.
+const CATCH_UP_STALL_MAX: Duration = Duration::from_secs(120);
 
 /// Returns when the learner has caught up or has stopped, or is no longer wanted.
 pub async fn await_learner(replica: &Replica, learner: NodeId, is_wanted: impl Fn() -> bool) {

@@ -29,10 +29,24 @@ use std::time::Duration;
 use aspen_core::ids::{NodeId, ShardId};
 use tokio::time::Instant;
 
-use crate::limits::{
-    BALANCING_BACKOFF, BALANCING_INTERVAL, BALANCING_PAUSE, HANDOVER_WAIT, PREFERRED_LEADER_WAIT,
-};
+use crate::limits::HANDOVER_WAIT;
 use crate::replication::LocalNode;
+
+/// How often a node compares the number of shards that it leads with its peers' counts. After a
+/// node rejoins, leadership stays unbalanced for about this long. A check takes microseconds.
+const BALANCING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Pause between a node's leadership transfers. At this rate, rebalancing 256 shards from one node
+/// across three nodes takes 40 s, and clients rarely encounter a shard without a leader.
+const BALANCING_PAUSE: Duration = Duration::from_millis(200);
+
+/// Pause after a failed leadership transfer. It is long enough for any election triggered by the
+/// transfer to finish.
+const BALANCING_BACKOFF: Duration = Duration::from_secs(10);
+
+/// How long a node in a preferred leader zone must respond to a shard's leader before it takes
+/// over. This limits how often a node that keeps failing can interrupt the shard.
+const PREFERRED_LEADER_WAIT: Duration = Duration::from_secs(10);
 
 /// For each shard that this node leads, the time since which each member has been responding.
 type Responding = BTreeMap<(ShardId, NodeId), Instant>;

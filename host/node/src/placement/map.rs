@@ -5,6 +5,7 @@
 //! (`aspen_core::placement::Placement`) and the resulting moves (`reconcile.rs`).
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::ids::ShardId;
 use aspen_core::placement::{PLACEMENT_KEY, Placement};
@@ -12,10 +13,12 @@ use aspen_core::view::HostError;
 use aspen_protocol::ErrorReply;
 use tokio::sync::Notify;
 
-use crate::limits::DISCOVERY_INTERVAL;
 use crate::peer::{Members, PlacementMap};
 use crate::replication::system::{SystemValue, SystemValues};
 use crate::replication::{LocalNode, system};
+
+/// Minimum interval between membership refreshes triggered by rejecting an unknown peer.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The system group key that lists the operators. It changes only together with the map.
 pub const OPERATORS_KEY: &str = "operators";

@@ -26,13 +26,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use tokio::time::sleep;
 
-use crate::limits::{
-    CONCURRENT_MOVES_MAX, RECONCILE_IDLE_INTERVAL, RECONCILE_IDLE_PASSES, RECONCILE_INTERVAL,
-};
+use crate::limits::{CONCURRENT_MOVES_MAX, RECONCILE_INTERVAL};
 use crate::peer::PlacementMap;
 use crate::placement::bootstrap::create_group;
 use crate::placement::host::{clear, open};
@@ -41,6 +40,14 @@ use crate::placement::target::{TargetMembers, bootstrap_node, is_copied, respons
 use crate::placement::zones::spread;
 use crate::replica::Replica;
 use crate::replication::{LocalNode, ShardJobs};
+
+/// Reconciliation interval when no replica is being moved. Checking 256 shards takes about 100 us.
+const RECONCILE_IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// After a full reconciliation pass finds no work, this many passes check only the system group. If
+/// the node becomes leader of a shard with an unfinished placement change, it notices within this
+/// many [`RECONCILE_IDLE_INTERVAL`] intervals.
+const RECONCILE_IDLE_PASSES: u32 = 10;
 
 /// The next step for a shard.
 enum Step {

@@ -11,6 +11,7 @@
 //! conflicts with the snapshot is truncated by Raft's rules (`ShardLog::fit`).
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::ids::ShardId;
 use aspen_net::PeerAddr;
@@ -20,11 +21,14 @@ use openraft::async_runtime::AsyncRuntime;
 use snafu::{IntoError, ResultExt, Snafu, ensure};
 
 use crate::error::NodeError;
-use crate::limits::{FETCH_RETRY, SNAPSHOT_CHUNKS_IN_FLIGHT_MAX};
+use crate::limits::SNAPSHOT_CHUNKS_IN_FLIGHT_MAX;
 use crate::peer::{
     PeerReplica, SendError, SnapshotPart, SnapshotPartRequest, chunk_offsets, parse_address,
 };
 use crate::replication::LocalNode;
+
+/// How long a replica with no state waits before requesting a snapshot from the next peer.
+const FETCH_RETRY: Duration = Duration::from_secs(1);
 
 /// The reason a recovery attempt failed.
 #[derive(Debug, Snafu)]

@@ -11,10 +11,22 @@ use aspen_core::ids::ShardId;
 use aspen_store::Scrub;
 use tokio::time::sleep;
 
-use crate::limits::{REPAIR_INTERVAL, REPAIR_RETRY, SCRUB_DELAY, SCRUB_PAUSE};
 use crate::placement::host::open_replica;
 use crate::replica::failed;
 use crate::replication::{LocalNode, PeriodicWork};
+
+/// The time from startup to the first scrub, in which requests warm the caches.
+const SCRUB_DELAY: Duration = Duration::from_secs(600);
+
+/// The pause after each step of a scrub. It limits the scrub to 4 MiB per second.
+const SCRUB_PAUSE: Duration = Duration::from_millis(62);
+
+/// The interval at which a node looks for replicas that corruption has stopped.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after a repair has failed, for example on a full disk. An attempt reads all of the
+/// replica's files.
+const REPAIR_RETRY: Duration = Duration::from_secs(60);
 
 /// Reopens corrupt replicas until the node is dropped.
 pub async fn repair_replicas(node: Weak<LocalNode>) {

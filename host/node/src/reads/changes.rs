@@ -26,10 +26,13 @@ use aspen_core::view::View;
 use aspen_protocol::{ChangesFrom, ChangesPage, ChangesRequest, Consistency, ErrorReply};
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{CHANGES_FRESHNESS_INTERVAL, CHANGES_READ_BYTES, POLL_INTERVAL, SEALED_WAIT};
+use crate::limits::{CHANGES_READ_BYTES, POLL_INTERVAL, SEALED_WAIT};
 use crate::reads::validation::read_validated;
 use crate::replica::{Replica, WaitEnd, failed};
 use crate::replication::{LocalNode, local_replica, synced_leader};
+
+/// How often a request waiting for changes checks that its replica is still fresh.
+const CHANGES_FRESHNESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A histogram of watch lag: the time by which the end of each page trailed the shard, in
 /// microseconds.

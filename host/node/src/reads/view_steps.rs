@@ -12,15 +12,24 @@
 //! none that began after the last shard was pinned (see `views.rs`). Steps are idempotent, because
 //! responses may be lost. Out of scope: view limits (`replica/open_views.rs`).
 
+use std::time::Duration;
+
 use aspen_core::ids::ViewId;
 use aspen_core::key::KeyRange;
 use tokio::time::Instant;
 
 use crate::cross_shard::{Attempts, unlocked};
-use crate::limits::{HOLD_MAX, HOLD_TIMEOUT, LOCKED_WAIT, OPERATION_ROUND_TRIPS};
+use crate::limits::{LOCKED_WAIT, OPERATION_ROUND_TRIPS};
 use crate::peer::{ViewReply, ViewStep, Viewer};
 use crate::replica::{Replica, ReplicaError};
 use crate::replication::LocalNode;
+
+/// Maximum time for which a shard is blocked from coordinating new transactions while a view is
+/// being opened.
+const HOLD_MAX: Duration = Duration::from_secs(3);
+
+/// How long a view waits for in-flight cross-shard transactions.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a step on the leader of `replica`.
 pub async fn run_view_step(

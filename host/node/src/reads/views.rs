@@ -43,11 +43,19 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
 use crate::cross_shard::Waiter;
-use crate::limits::{CROSS_SHARD_WAIT, REQUEST_ROUND_TRIPS, VIEW_STEP_PAUSES, VIEW_STEP_WAIT};
+use crate::limits::{CROSS_SHARD_WAIT, REQUEST_ROUND_TRIPS};
 use crate::peer::{LeaderReply, LeaderRequest, ViewReply, ViewStep, Viewer};
 use crate::reads::view_steps::pin;
 use crate::replica::Replica;
 use crate::replication::{LocalNode, local_leader, send_to_leader};
+
+/// Timeout for a shard to complete one step of opening a view.
+const VIEW_STEP_WAIT: Duration = Duration::from_secs(2);
+
+/// Delay before each attempt to send a shard one of the steps of opening a view. Meanwhile, shards
+/// that have already stopped applying entries stay paused for up to `GATE_MAX`.
+const VIEW_STEP_PAUSES: [Duration; 3] =
+    [Duration::ZERO, Duration::from_millis(250), Duration::from_millis(500)];
 
 /// Opens a view of `range`. `shard` is the shard that contains the range, or shard 0 if the range
 /// spans shards.

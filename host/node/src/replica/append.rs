@@ -17,9 +17,16 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, AppendError, StreamAppendError};
 use openraft::{LogIdOptionExt, RaftMetrics};
 
-use crate::limits::{APPLY_LAG_BYTES_MAX, APPLY_LAG_ENTRIES_MAX, APPLY_LAG_WAIT};
+use crate::limits::APPLY_LAG_WAIT;
 use crate::peer::{AppendReply, PeerError};
 use crate::replica::parts::Replica;
+
+/// A follower accepts no entries while more than this many committed ones wait to be applied. Raft
+/// stops handling heartbeats and votes once 1,024 apply commands are queued.
+const APPLY_LAG_ENTRIES_MAX: u64 = 512;
+
+/// Like [`APPLY_LAG_ENTRIES_MAX`], for the size of the entries, which Raft reads into memory.
+const APPLY_LAG_BYTES_MAX: u64 = 2 << 20;
 
 type Appended = Result<AppendReply, PeerError>;
 

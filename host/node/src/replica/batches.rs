@@ -29,8 +29,12 @@ use openraft::{Instant as _, LogIdOptionExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::limits::{BATCH_WAIT, BULK_WRITE_WAIT, WRITE_WAIT};
+use crate::limits::{BULK_WRITE_WAIT, WRITE_WAIT};
 use crate::replica::error::ReplicaError;
+
+/// Maximum time that a small proposal batch stays open while an earlier one is in flight. On a
+/// local network, the earlier batch normally commits sooner.
+const BATCH_WAIT: Duration = Duration::from_millis(10);
 
 /// A replica's proposal batches. Clones share the same queue.
 #[derive(Clone, Default)]

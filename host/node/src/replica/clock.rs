@@ -25,7 +25,16 @@ use aspen_core::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::config::Clock;
-use crate::limits::{CLIENT_AHEAD_MAX, CLOCK_SKEW_MAX, CLOCK_SLEW_DIVISOR, CLOCK_TIE_WAIT};
+use crate::limits::{CLIENT_AHEAD_MAX, CLOCK_SKEW_MAX};
+
+/// How long a starting node waits for another clock if those that it has read are evenly divided.
+/// It allows for several lost requests.
+const CLOCK_TIE_WAIT: Duration = Duration::from_secs(2);
+
+/// Controls how much entry time is slowed while it is ahead of the nodes' clocks: it loses one
+/// second in every `CLOCK_SLEW_DIVISOR` seconds. A one-hour lead is eliminated in 16 hours, during
+/// which leases last about one sixteenth longer.
+const CLOCK_SLEW_DIVISOR: u64 = 16;
 
 /// The clock of a node.
 pub struct NodeClock {

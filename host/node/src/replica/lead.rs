@@ -17,10 +17,13 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{LogIdOptionExt, RaftMetrics};
 
-use crate::limits::{
-    APPLY_LAG_WAIT, BALANCING_LAG_MAX, OPERATION_ROUND_TRIPS, REQUEST_ROUND_TRIPS,
-};
+use crate::limits::APPEND_ENTRIES_MAX;
+use crate::limits::{APPLY_LAG_WAIT, OPERATION_ROUND_TRIPS, REQUEST_ROUND_TRIPS};
 use crate::replica::parts::Replica;
+
+/// Maximum number of entries by which a replica may lag and still be the target of a leadership
+/// transfer. Equal to the number of entries in one Raft message.
+const BALANCING_LAG_MAX: u64 = APPEND_ENTRIES_MAX;
 
 impl Replica {
     /// Transfers leadership if this replica is the leader and another voter is responsive.

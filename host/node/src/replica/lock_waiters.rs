@@ -13,7 +13,8 @@ use aspen_core::two_phase::Locks;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::limits::LOCK_OVERTAKES_MAX;
+/// How often younger attempts may block a single-shard request before all new ones wait for it.
+const LOCK_OVERTAKES_MAX: u32 = 2;
 
 /// A waiter's priority, and a number that makes it unique.
 pub type WaiterId = (Timestamp, u64);

@@ -11,11 +11,21 @@ use openraft::LogIdOptionExt;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{
-    CAUGHT_UP_LAG_MAX, FRESH_SNAPSHOT_BYTES_PER_SECOND, FRESH_SNAPSHOT_WAIT, LOG_CHECK_INTERVAL,
-    LOG_STATE_DIVISOR,
-};
+use crate::limits::{CAUGHT_UP_LAG_MAX, LOG_CHECK_INTERVAL};
 use crate::replica::parts::Replica;
+
+/// How long a leader waits for a new snapshot before it adds a member anyway, in addition to the
+/// time that [`FRESH_SNAPSHOT_BYTES_PER_SECOND`] allows.
+const FRESH_SNAPSHOT_WAIT: Duration = Duration::from_secs(10);
+
+/// The slowest rate at which such a snapshot is expected to be built. Several concurrent snapshots
+/// share the I/O throttle.
+const FRESH_SNAPSHOT_BYTES_PER_SECOND: u64 = 2 << 20;
+
+/// Scales the log limits for large shards. The limits on the log written since a snapshot and on
+/// the log retained behind it are each at least the state size divided by this value. This prevents
+/// a few writes from triggering a copy of a large state.
+const LOG_STATE_DIVISOR: u64 = 4;
 
 /// The sizes of a replica's log and state, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

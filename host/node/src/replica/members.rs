@@ -15,9 +15,13 @@ use openraft::LogIdOptionExt;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::limits::{CAUGHT_UP_LAG_MAX, LEADER_SILENCE_MAX};
+use crate::limits::CAUGHT_UP_LAG_MAX;
 use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
+
+/// Number of heartbeat intervals without contact after which a node is no longer considered the
+/// leader.
+const LEADER_SILENCE_MAX: u32 = 5;
 
 /// How much of the leader's log a member has.
 #[derive(Clone, Copy, Debug)]

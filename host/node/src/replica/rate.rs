@@ -10,7 +10,8 @@ use std::time::Duration;
 use aspen_core::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::limits::RATE_WINDOW;
+/// The time over which the rate of applied entries is measured.
+const RATE_WINDOW: Duration = Duration::from_secs(5);
 
 /// Timestamped samples of the applied index.
 #[derive(Debug, Default)]

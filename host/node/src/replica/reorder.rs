@@ -4,11 +4,16 @@
 //! because a message that leaves a gap is rejected. Tokio's `watch` channel is not used, because it
 //! wakes receivers in a random order, which the simulator cannot replay.
 
+use std::time::Duration;
+
 use aspen_core::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::limits::REORDER_WAIT;
+/// How long an append or snapshot chunk waits for an earlier one that it has overtaken. It is then
+/// rejected, and the leader sends it again. This allows for a full window at 26 kB/s. A stalled
+/// transfer is detected much sooner, by the leader.
+const REORDER_WAIT: Duration = Duration::from_secs(120);
 
 /// The position up to which a sequence of messages has been handled.
 #[derive(Default)]

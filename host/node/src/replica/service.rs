@@ -17,10 +17,17 @@ use openraft::impls::ProgressResponder;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
-use crate::limits::{LEASE_CHECKPOINT, REQUEST_ROUND_TRIPS, RESUME_WAIT, SERVICE_GAP_MIN};
+use crate::limits::{LEASE_CHECKPOINT, REQUEST_ROUND_TRIPS};
 use crate::replica::batches::is_acknowledged;
 use crate::replica::error::ReplicaError;
 use crate::replica::parts::Replica;
+
+/// The shortest outage that counts as a service gap, after which leases receive a grace period.
+/// This is shorter than a leader failover.
+const SERVICE_GAP_MIN: Duration = Duration::from_millis(500);
+
+/// How long a leader waits for a quorum when it tries to resume service after an outage.
+const RESUME_WAIT: Duration = Duration::from_secs(1);
 
 impl Replica {
     /// Returns true if a service gap must be closed before anything else is proposed; otherwise

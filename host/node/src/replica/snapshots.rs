@@ -4,14 +4,20 @@
 //! a different snapshot restarts the transfer. Guarantees that only a complete file with a valid
 //! checksum is installed (by `aspen-store`).
 
+use std::time::Duration;
+
 use aspen_store::{Snapshot, SnapshotReceiver};
 use openraft::LogIdOptionExt;
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
 
-use crate::limits::{SNAPSHOT_BOOST, SNAPSHOT_CHUNK_BYTES};
+use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::peer::{SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress};
 use crate::replica::parts::Replica;
+
+/// How long snapshot creation runs unthrottled after a replica requests a snapshot. The requesting
+/// replica tries all other nodes before it asks this node again.
+const SNAPSHOT_BOOST: Duration = Duration::from_secs(15);
 
 impl Replica {
     /// Accepts a chunk from the leader, and installs the snapshot after the last one.

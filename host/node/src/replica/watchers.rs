@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::time::Duration;
 
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::Revision;
@@ -23,7 +24,11 @@ use futures::future::{Either, select};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::limits::{CHANGES_PAUSE, CHANGES_PAUSE_EACH, CHANGES_READ_BYTES};
+use crate::limits::{CHANGES_PAUSE, CHANGES_READ_BYTES};
+
+/// How long a shard lets changes accumulate before checking its watches again, if the previous
+/// batch matched a watch. This value is multiplied by the number of waiting clients.
+const CHANGES_PAUSE_EACH: Duration = Duration::from_micros(1);
 
 /// All watchers of one shard.
 #[derive(Default)]

@@ -9,7 +9,10 @@ use std::time::Duration;
 use aspen_core::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{POLL_INTERVAL, THROTTLE_DEBT_PERIODS_MAX};
+use crate::limits::POLL_INTERVAL;
+
+/// A batch above a throttle's limit delays later writes by at most this many periods.
+const THROTTLE_DEBT_PERIODS_MAX: u64 = 10;
 
 /// A limit on one replica's writes.
 #[derive(Default)]

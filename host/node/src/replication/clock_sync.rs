@@ -6,14 +6,22 @@
 //! same size. Out of scope: handling skew (`replica/clock.rs`).
 
 use std::sync::Weak;
+use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{Placement, Replicas};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{CLOCK_CHECK_INTERVAL, CLOCK_RETRY};
 use crate::replication::local_node::LocalNode;
+
+/// How often a node compares its clock with its peers' clocks. Between checks, the node relies on
+/// locally measured elapsed time, which drifts by less than a millisecond.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Interval between clock checks until a quorum has responded. It is short enough to allow several
+/// attempts during the first election.
+const CLOCK_RETRY: Duration = Duration::from_millis(100);
 
 /// Compares clocks until the node is dropped.
 pub async fn compare_clocks(node: Weak<LocalNode>) {

@@ -33,12 +33,16 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{
-    ALARM_VACUUM_INTERVAL, LOG_CHECK_INTERVAL, LOG_KEPT_DIVISOR, LOG_OVERRUN_FACTOR,
-    LOG_SHARED_DIVISOR, LOG_SINCE_DIVISOR,
-};
+use crate::limits::{LOG_CHECK_INTERVAL, LOG_KEPT_DIVISOR, LOG_SHARED_DIVISOR, LOG_SINCE_DIVISOR};
 use crate::replica::{LogBytes, Replica};
 use crate::replication::local_node::LocalNode;
+
+/// A follower can delay a purge until the logs reach this multiple of their limit. The margin saves
+/// a snapshot transfer if the follower is only slightly behind.
+const LOG_OVERRUN_FACTOR: u64 = 2;
+
+/// How often a node vacuums its shards under the space alarm.
+const ALARM_VACUUM_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Purges oversized logs every [`LOG_CHECK_INTERVAL`] until the node is dropped.
 pub async fn limit_log_sizes(node: Weak<LocalNode>) {

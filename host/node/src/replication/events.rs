@@ -4,6 +4,7 @@
 //! be reported as one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_store::{Raft, TypeConfig};
@@ -14,7 +15,9 @@ use openraft::type_config::alias::WatchReceiverOf;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use crate::limits::OUTAGE_DELAY;
+/// How long pings to a peer must fail before a warning is logged and its space alarm is ignored. A
+/// restart is usually faster.
+const OUTAGE_DELAY: Duration = Duration::from_secs(3);
 
 /// Logs leader and membership changes until the replica stops, and then any error that stopped it.
 pub fn log_events(shard: ShardId, raft: &Raft) {

@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
@@ -19,10 +20,12 @@ use tokio::sync::Semaphore;
 
 use crate::config::directory::{Identity, shard_directory};
 use crate::error::{NodeError, RaftSnafu};
-use crate::limits::REPLAY_REPORT_INTERVAL;
 use crate::peer::{MemberTransport, NetworkTiming, RaftNetwork, ShardNetwork};
 use crate::replica::{NodeClock, Replica, ShardClock};
 use crate::replication::events::log_events;
+
+/// The interval at which a starting replica logs how much of its log it has replayed.
+const REPLAY_REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 // Functions run on the apply threads.
 const _: () = assert!(aspen_store::APPLY_STACK_BYTES >= aspen_functions::STACK_BYTES);
@@ -46,7 +49,7 @@ pub struct ReplicaOpener {
     pub on_applied: ApplyObserver,
     pub clock: Arc<NodeClock>,
     /// Limits the number of replicas being opened concurrently to
-    /// [`CONCURRENT_OPENS_MAX`](crate::limits::CONCURRENT_OPENS_MAX).
+    /// `CONCURRENT_OPENS_MAX`.
     pub open_permits: Arc<Semaphore>,
 }
 

@@ -19,11 +19,22 @@ use aspen_core::ids::{NodeId, ShardId};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::limits::{HEARTBEAT_ROUND_TRIPS, PING_HEARTBEATS, PINGS_MAX, TIMING_CONFIRMATIONS};
+use crate::limits::HEARTBEAT_ROUND_TRIPS;
 use crate::peer::Measurement;
 use crate::replication::events::Outages;
 use crate::replication::local_node::LocalNode;
 use crate::replication::system;
+
+/// Number of heartbeat intervals between measurements of the round-trip time to each peer.
+const PING_HEARTBEATS: u32 = 6;
+
+/// Maximum number of consecutive pings in one measurement. The fastest counts, so a handshake, a
+/// retransmission or a pause does not affect the result.
+const PINGS_MAX: usize = 4;
+
+/// Number of consecutive measurements that must agree before the replicated round-trip time
+/// changes.
+const TIMING_CONFIRMATIONS: usize = 3;
 
 /// The system group's key for the replicated round-trip time.
 const ROUND_TRIP_KEY: &str = "round-trip";

@@ -17,12 +17,15 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
 use crate::limits::{
-    BULK_WRITE_WAIT, LEADER_ATTEMPT_WAIT, LEADER_RETRY, REQUEST_ROUND_TRIPS, RESHARD_STEP_WAIT,
-    WRITE_WAIT,
+    BULK_WRITE_WAIT, LEADER_RETRY, REQUEST_ROUND_TRIPS, RESHARD_STEP_WAIT, WRITE_WAIT,
 };
 use crate::peer::{LeaderReply, LeaderRequest, parse_address};
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
+
+/// Per-node timeout for a request to another shard. The next node is then tried, in case the
+/// response was lost or the node is down.
+const LEADER_ATTEMPT_WAIT: Duration = Duration::from_secs(2);
 
 /// Sends a request to a shard's leader, retrying until it responds or the request times out. The
 /// future is boxed because the leader's handler may call this function recursively.

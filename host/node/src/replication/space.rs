@@ -16,7 +16,11 @@ use aspen_core::sync::Mutex;
 use aspen_protocol::SpaceStatus;
 use aspen_store::DiskSpace;
 
-use crate::limits::{SPACE_MARGIN_BYTES, SPACE_MARGIN_DIVISOR, SPACE_SLACK_DIVISOR};
+use crate::limits::{SPACE_MARGIN_BYTES, SPACE_MARGIN_DIVISOR};
+
+/// Under the space alarm, the reserve grows by the margin divided by this, and the logs may grow by
+/// the same amount between snapshots.
+const SPACE_SLACK_DIVISOR: u64 = 4;
 
 /// The latest measurement of this node's disk, and the alarms of all nodes.
 #[derive(Default)]

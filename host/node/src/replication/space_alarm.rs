@@ -11,6 +11,7 @@
 //! nodes can still be added and removed. Out of scope: reclaiming space (`compaction.rs`).
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, NodeId, ShardId};
@@ -20,10 +21,16 @@ use aspen_protocol::SpaceStatus;
 use aspen_store::DiskSpace;
 use openraft::async_runtime::WatchReceiver;
 
-use crate::limits::{ALARM_WRITE_BYTES_MAX, SPACE_CHECK_INTERVAL};
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
 use crate::replication::periodic::PeriodicWork;
+
+/// How often a node measures its free disk space. At 100 MB/s, it notices a shortage 10 MB late.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Under the space alarm, a transaction that deletes nothing is refused if its values exceed this
+/// size, even if it replaces larger ones. Its values then stay out of the log.
+const ALARM_WRITE_BYTES_MAX: usize = 1024;
 
 /// Measures the disk and updates the alarm of the shards that this node leads, until it is dropped.
 pub async fn monitor_space(node: Weak<LocalNode>) {

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::codec::{decode, encode};
 use aspen_core::entry::{Command, Outcome};
@@ -23,11 +24,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{MAP_RETRY, MAP_WAIT, POLL_INTERVAL};
+use crate::limits::POLL_INTERVAL;
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
 use crate::replication::routing::send_to_leader;
+
+/// Timeout for a placement map update. It allows time for an election in which a message is lost.
+const MAP_WAIT: Duration = Duration::from_secs(4);
+
+/// How long a node waits for a newer placement map before requesting it or retrying.
+const MAP_RETRY: Duration = Duration::from_millis(200);
 
 /// A value with its epoch, which is 0 if the value has never been set.
 pub struct SystemValue<T> {

@@ -9,9 +9,13 @@ use aspen_core::transaction::{Operation, Read, Transact};
 use openraft::EntryPayload;
 use openraft::storage::EntryResponder;
 
-use crate::limits::{PREFETCH_ENTRY_BYTES_MAX, PREFETCH_KEYS_MIN, SMALL_STATE_BYTES};
+use crate::limits::{PREFETCH_KEYS_MIN, SMALL_STATE_BYTES};
 use crate::replica::{MemoryView, Shared};
 use crate::types::{Proposal, TypeConfig};
+
+/// Size above which an entry is prefetched only from a slow disk. Such an entry has a few large
+/// values, or the new rows of an import.
+const PREFETCH_ENTRY_BYTES_MAX: usize = 128 << 10;
 
 /// Returns the keys that are not in memory, if there are enough to be worth prefetching.
 pub fn missing_keys(shared: &Shared, entries: &[EntryResponder<TypeConfig>]) -> Vec<Key> {

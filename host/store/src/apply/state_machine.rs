@@ -24,9 +24,7 @@ use super::worker::ApplyWorker;
 use super::worker_handle::WorkerHandle;
 use crate::buffer::{BufferedState, Flusher, LiveState};
 use crate::error::{FileSnafu, Identity, StoreError};
-use crate::limits::{
-    APPLY_REQUEST_BYTES_MAX, APPLY_REQUEST_ENTRIES_MAX, APPLY_REQUESTS_MAX, MEMTABLE_BYTES_MAX,
-};
+use crate::limits::{APPLY_REQUEST_ENTRIES_MAX, MEMTABLE_BYTES_MAX};
 use crate::log::cost;
 use crate::memory::MemoryBudget;
 use crate::read::StateReader;
@@ -37,6 +35,14 @@ use crate::snapshot::{Snapshot, SnapshotFile, Snapshots};
 use crate::state::Owner;
 use crate::throttle::IoThrottle;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, weight};
+
+/// Capacity of the apply worker's request queue. A small queue is sufficient, because openraft and
+/// the snapshot builder each send only one request at a time.
+const APPLY_REQUESTS_MAX: usize = 4;
+
+/// Maximum total size of the entries in one request to the apply worker. Keeps each request short
+/// when entries are large.
+const APPLY_REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// The openraft instance for one replica.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;

@@ -29,14 +29,34 @@ use super::overlay::{OverlayView, find};
 use super::read_latency::ReadLatency;
 use crate::error::{StoreError, state_error};
 use crate::limits::{
-    ALIAS_CACHE_MAX, CHANGE_ROW_BYTES, GAPS_MAX, MEMTABLE_BYTES_MAX, RECORD_OVERHEAD_BYTES,
-    UNFLUSHED_CALL_TIME, UNFLUSHED_CALL_TIME_MAX, UNFLUSHED_CALL_TIME_PER_FLUSH,
-    UNFLUSHED_CALL_TIME_PER_MIB, UNFLUSHED_MEMTABLES_MAX,
+    CHANGE_ROW_BYTES, MEMTABLE_BYTES_MAX, RECORD_OVERHEAD_BYTES, UNFLUSHED_MEMTABLES_MAX,
 };
 use crate::memory::MemoryBudget;
 use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, write_bytes};
 use crate::state::{self, Flush, Progress, SqliteState, SqliteView};
 use crate::types::{LogId, StoredMembership};
+
+/// The function time after which a shard is flushed however little it has written, because recovery
+/// runs all unflushed calls again.
+const UNFLUSHED_CALL_TIME: Duration = Duration::from_secs(1);
+
+/// The further function time that each unflushed MiB allows. This is several times as long as
+/// flushing it takes, so these flushes cost little throughput.
+const UNFLUSHED_CALL_TIME_PER_MIB: Duration = Duration::from_millis(500);
+
+/// The least function time between two such flushes, as a multiple of the last flush's duration. On
+/// a slow or throttled CPU, both take longer than the constants above assume.
+const UNFLUSHED_CALL_TIME_PER_FLUSH: u32 = 16;
+
+/// The most function time that [`UNFLUSHED_CALL_TIME_PER_FLUSH`] allows.
+const UNFLUSHED_CALL_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Maximum number of aliases cached by the apply worker. The cache is cleared when it is full. The
+/// limit is higher than the number of aliases expected to be in use at one time.
+const ALIAS_CACHE_MAX: usize = 1024;
+
+/// Maximum number of empty ranges that an apply batch remembers: the inserts of several full calls.
+const GAPS_MAX: usize = 4096;
 
 /// The state of one shard, open for apply.
 pub struct BufferedState {

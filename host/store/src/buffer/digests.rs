@@ -8,7 +8,11 @@ use std::collections::VecDeque;
 
 use aspen_core::digest::Digest;
 
-use crate::limits::DIGESTS_MAX;
+/// Maximum number of digests kept in memory per shard. This covers two seconds of entries at the
+/// highest measured write rate, so a check that runs every second can identify the exact entry at
+/// which a replica diverged. An older divergence is still detected, but cannot be located exactly.
+/// The digests use 512 KiB for a busy shard and no memory for an idle one.
+const DIGESTS_MAX: usize = 65_536;
 
 /// Digests of consecutive entries.
 #[derive(Debug, Default)]

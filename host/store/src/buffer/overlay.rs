@@ -16,9 +16,12 @@ use aspen_core::view::{Alias, Components, HostError, Record, View, clamped_slice
 use bytes::Bytes;
 use rusqlite::Connection;
 
-use crate::limits::TOMBSTONE_RUN_MIN;
 use crate::memtable::{Memtable, Memtables, RecordCache, merge, successor};
 use crate::state::SqliteView;
+
+/// Number of consecutive deleted keys after which a scan looks for a range to skip, or records one.
+/// Stepping over this many takes as long as a new search of the state file. Tests use few keys.
+const TOMBSTONE_RUN_MIN: usize = if cfg!(any(test, madsim)) { 2 } else { 8 };
 
 /// A view that overlays the memtables on the state file.
 pub struct OverlayView<'a> {

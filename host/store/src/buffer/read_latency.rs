@@ -3,9 +3,11 @@
 //! Concurrent reads hide a disk's latency, but only add overhead if the pages are cached.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use crate::limits::SLOW_READ;
+/// The average time to read a record above which a replica issues its reads concurrently. A read
+/// from the operating system's cache takes less than half as long.
+const SLOW_READ: Duration = Duration::from_micros(60);
 
 /// The inverse of a new sample's weight.
 const WINDOW: u32 = 32;

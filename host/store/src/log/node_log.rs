@@ -27,12 +27,13 @@ use super::tail::tail_of;
 use super::writer::{LogWriter, clean};
 use crate::error::{FileSnafu, Identity, LogCorruptSnafu, StoreError};
 use crate::files;
-use crate::limits::{
-    LOG_REQUESTS_MAX, LOG_SEGMENT_BYTES, LOG_WRITER_STACK_BYTES, SCRUB_STEP_BYTES,
-};
+use crate::limits::{LOG_REQUESTS_MAX, LOG_SEGMENT_BYTES, SCRUB_STEP_BYTES};
 use crate::runtime::{on_reader, spawn_worker};
 use crate::space::DiskSpace;
 use crate::throttle::{IoThrottle, Reservation};
+
+/// Stack size for the log writer, whose recursion is bounded by the B-tree depth.
+const LOG_WRITER_STACK_BYTES: usize = 2 << 20;
 
 /// The log of a node. A clone is another handle to the same log.
 #[derive(Clone)]

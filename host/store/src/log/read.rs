@@ -17,10 +17,14 @@ use openraft::{OptionalSend, alias};
 use super::segment::Segment;
 use super::shard_log::ShardLog;
 use super::tail::cost;
-use crate::limits::{LOG_CHUNK_BYTES_MAX, LOG_CHUNK_ENTRIES_MAX};
+use crate::limits::LOG_CHUNK_BYTES_MAX;
 use crate::memory::MemoryBudget;
 use crate::runtime::on_reader;
 use crate::types::{RaftEntry, TypeConfig, Vote};
+
+/// Maximum number of entries returned by one log read. Prevents the entire log from being loaded
+/// into memory when a follower is catching up or a large backlog is being applied.
+const LOG_CHUNK_ENTRIES_MAX: usize = 512;
 
 type LeaderId = alias::LeaderIdOf<TypeConfig>;
 type LeaderReadError = LeaderBoundedStreamError<TypeConfig>;

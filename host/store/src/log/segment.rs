@@ -40,8 +40,12 @@ use super::failure::{corrupt, log_error};
 use super::journal::JournalMarker;
 use super::manifest::ShardManifest;
 use crate::error::{ForeignLogSnafu, Identity, StoreError};
-use crate::limits::{LOG_CHUNK_BYTES_MAX, LOG_PAGE_CACHE_BYTES};
+use crate::limits::LOG_CHUNK_BYTES_MAX;
 use crate::types::RaftEntry;
+
+/// Size of redb's page cache for each open log segment. It is used mainly by the log writer,
+/// because each shard has its own cache for reading recent entries.
+const LOG_PAGE_CACHE_BYTES: usize = 4 << 20;
 
 pub const HEADER: TableDefinition<(), &[u8]> = TableDefinition::new("header");
 pub const MANIFESTS: TableDefinition<u16, &[u8]> = TableDefinition::new("manifests");

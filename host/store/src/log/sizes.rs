@@ -12,7 +12,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::limits::LOG_SAMPLE_BYTES;
+/// Number of bytes appended to a log between samples of its size. This determines how precisely log
+/// size limits are enforced. A 1 GiB log needs 16,384 samples of 16 bytes each.
+const LOG_SAMPLE_BYTES: u64 = 64 << 10;
 
 /// Size samples for a log that is appended at the back and purged from the front.
 #[derive(Debug, Default)]

@@ -34,10 +34,19 @@ use super::segment::Cleanup;
 use super::segment_set::SegmentSet;
 use super::tail::{ShardTail, cost};
 use crate::error::StoreError;
-use crate::limits::{JOURNAL_RECORD_BYTES_MAX, LOG_REQUESTS_MAX, LOG_REWRITE_BYTES, THROTTLE_TICK};
+use crate::limits::{JOURNAL_BYTES, LOG_REQUESTS_MAX, THROTTLE_TICK};
 use crate::runtime::{Worker, worker_timeout};
 use crate::throttle::{IoThrottle, Reservation};
 use crate::types::LogId;
+
+/// Maximum size of a journal record. Larger batches are written directly to redb, because writing
+/// them twice would cost more than a redb commit.
+const JOURNAL_RECORD_BYTES_MAX: usize = JOURNAL_BYTES / 2;
+
+/// Number of bytes moved out of a mostly unused log segment in one step. If the preceding write was
+/// larger, the step moves as many bytes as that write. Steps are kept small because they block
+/// appends.
+const LOG_REWRITE_BYTES: u64 = 256 << 10;
 
 /// The part of a log that the writer owns.
 pub struct LogWriter {

@@ -10,7 +10,10 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{Revision, Timestamp};
 
 use super::change_batch::ChangeBatch;
-use crate::limits::CHANGE_BATCHES_READ;
+
+/// Maximum number of change set batches read from memory at a time. The limit keeps each read
+/// short, because entries cannot be applied while it runs.
+const CHANGE_BATCHES_READ: usize = 256;
 
 /// Consecutive batches.
 pub type ChangeBatches = Vec<Arc<ChangeBatch>>;

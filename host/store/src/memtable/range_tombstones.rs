@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
 
-use crate::limits::RANGE_TOMBSTONES_MAX;
+/// Maximum number of deleted ranges that a memtable remembers. All are dropped when it is reached.
+const RANGE_TOMBSTONES_MAX: usize = 4096;
 
 /// Disjoint ranges, as a map from the start to the exclusive end.
 #[derive(Clone, Debug, Default)]

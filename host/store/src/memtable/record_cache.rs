@@ -16,7 +16,8 @@ use aspen_core::view::Record;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::limits::CACHED_RECORD_OVERHEAD_BYTES;
+/// Memory overhead of a record in the record cache, in addition to its key and value.
+const CACHED_RECORD_OVERHEAD_BYTES: usize = 160;
 
 /// A handle to the records of one state in a node's cache. Clones see the same records.
 #[derive(Clone)]

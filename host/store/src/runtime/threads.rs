@@ -19,7 +19,8 @@ use std::thread::{self, Thread};
 use aspen_core::sync::{Mutex, MutexGuard};
 use async_task::Runnable;
 
-use crate::limits::SPARE_THREADS_MAX;
+/// Maximum number of threads that a pool adds in place of those that wait for a slow disk.
+const SPARE_THREADS_MAX: usize = 32;
 
 /// The threads and their run queue. Threads start when needed, and run until the process exits.
 pub struct Threads {

@@ -23,6 +23,20 @@ use super::supervisor::supervised;
 #[cfg(not(madsim))]
 use super::threads::Threads;
 
+/// Stack size for flush and reader threads, whose SQLite calls do not recurse deeply.
+#[cfg(not(madsim))]
+const FLUSH_STACK_BYTES: usize = 2 << 20;
+
+/// Number of threads per CPU core in each thread pool. More than one is needed because threads can
+/// block on disk I/O.
+#[cfg(not(madsim))]
+const POOL_THREADS_PER_CORE: usize = 2;
+
+/// Minimum number of threads in each thread pool. This minimum takes effect on single-core
+/// machines.
+#[cfg(not(madsim))]
+const POOL_THREADS_MIN: usize = 4;
+
 /// A thread pool for workers. An apply worker may wait for a flush worker, and either may wait for
 /// a reader. No other worker may wait for a pooled worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,17 +186,14 @@ impl Pool {
             none => {
                 let (name, stack_bytes) = match self {
                     Pool::Apply => ("aspen-apply", limits::APPLY_STACK_BYTES),
-                    Pool::Flush => ("aspen-flush", limits::FLUSH_STACK_BYTES),
-                    Pool::Read => ("aspen-read", limits::FLUSH_STACK_BYTES),
+                    Pool::Flush => ("aspen-flush", FLUSH_STACK_BYTES),
+                    Pool::Read => ("aspen-read", FLUSH_STACK_BYTES),
                     Pool::Background => ("aspen-backg", limits::APPLY_STACK_BYTES),
                 };
                 let cores = thread::available_parallelism().map_or(1, usize::from);
-                let least = if self == Pool::Read {
-                    limits::READER_THREADS
-                } else {
-                    limits::POOL_THREADS_MIN
-                };
-                let count = (limits::POOL_THREADS_PER_CORE * cores).max(least);
+                let least =
+                    if self == Pool::Read { limits::READER_THREADS } else { POOL_THREADS_MIN };
+                let count = (POOL_THREADS_PER_CORE * cores).max(least);
                 none.insert(Threads::start(name, count, stack_bytes, move || POOL.set(Some(self)))?)
             }
         };

@@ -22,11 +22,18 @@ use snafu::{ResultExt, ensure};
 use super::checksum::{Checksum, DATABASE_HEADER_BYTES, database_bytes};
 use crate::error::{FileSnafu, SnapshotCorruptSnafu, StoreError, state_error};
 use crate::files;
-use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_REORDER_BYTES, UNSYNCED_BYTES_MAX};
+use crate::limits::UNSYNCED_BYTES_MAX;
 use crate::state;
 use crate::state::segments::{self, Extent, SegmentPin};
 use crate::throttle::IoThrottle;
 use crate::types::TypeConfig;
+
+/// The distance by which the chunks of a snapshot transfer may be read out of order, and still be
+/// verified by the sender. It exceeds the data in flight.
+const SNAPSHOT_REORDER_BYTES: u64 = 64 << 20;
+
+/// Read size for copying or hashing a snapshot file.
+const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
 /// A snapshot's metadata and file.
 pub type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotFile>;

@@ -18,8 +18,11 @@ use rusqlite::{Connection, FileControl, OpenFlags};
 use super::error::StateFileError;
 use super::meta::{CHANGE_LOG, HORIZON, MEMBERSHIP, OWNER, Owner, PROGRESS, Progress, put};
 use super::vfs::{CHECKSUM_BYTES, PAGE_BYTES, checksum_vfs};
-use crate::limits::{STATE_LOCK_WAIT, STATEMENTS_MAX};
+use crate::limits::STATE_LOCK_WAIT;
 use crate::types::StoredMembership;
+
+/// Prepared statement cache size per connection. Large enough for every statement.
+const STATEMENTS_MAX: usize = 64;
 
 /// "ASPN", which identifies the database to tools such as `file`.
 const APPLICATION_ID: i32 = 0x4153_504e;

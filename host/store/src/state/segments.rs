@@ -17,11 +17,20 @@ use snafu::ResultExt;
 
 use crate::error::{FileSnafu, StoreError};
 use crate::files;
-use crate::limits::{
-    CHANGE_SEGMENT_BYTES_MAX, CHANGE_SEGMENT_BYTES_MIN, CHANGE_SEGMENT_STEP_BYTES,
-    UNSYNCED_BYTES_MAX,
-};
+use crate::limits::UNSYNCED_BYTES_MAX;
 use crate::throttle::IoThrottle;
+
+/// Size at which a change log segment file is closed, for each segment that the shard already has.
+/// Disk space is reclaimed in whole segments, so a small change log needs small ones. With the
+/// default retention, they reach 4 to 8 MiB.
+const CHANGE_SEGMENT_STEP_BYTES: u64 = 256 << 10;
+
+/// Smallest size at which a change log segment is closed. Each segment costs two fsyncs.
+const CHANGE_SEGMENT_BYTES_MIN: u64 = 1 << 20;
+
+/// Largest size at which a change log segment is closed. A change log can exceed its retention by
+/// about this amount, plus its spilled change sets.
+const CHANGE_SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 /// A range of bytes in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,7 +20,14 @@ use rusqlite::Connection;
 
 use super::error::StateFileError;
 use super::row::{blob, execute, first_row, number};
-use crate::limits::{OUTCOME_ROW_BYTES, UNCLEANED_OUTCOME_BYTES};
+
+/// Maximum total size of the expired request outcomes that may remain on disk without triggering a
+/// cleanup. Loading this much data takes only milliseconds.
+const UNCLEANED_OUTCOME_BYTES: usize = 4 << 20;
+
+/// Target size of a database row that stores request outcomes. A new row is started once the
+/// current one reaches this size, because SQLite always reads and writes entire rows.
+const OUTCOME_ROW_BYTES: usize = 1 << 20;
 
 /// A session ID, a request's sequence number, and the request's encoded outcome.
 pub type RetainedOutcome = (SessionId, u64, Bytes);

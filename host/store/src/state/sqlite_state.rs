@@ -11,6 +11,7 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
@@ -35,14 +36,34 @@ use crate::files::{
     GrowingFile, remove, remove_database, sync_directory, sync_if_present, with_suffix, write_back,
 };
 use crate::limits::{
-    CHECKPOINT_BYTES, CHECKPOINT_WAIT, EXPIRED_CHANGE_SEGMENTS_MAX, FLUSH_CHARGE_BYTES,
-    FLUSH_GROUP_KEYS, FLUSH_READ_AHEAD_KEYS, PROGRESS_COST_BYTES, PROGRESS_INSTRUCTIONS,
-    STATE_LOCK_WAIT, UNSYNCED_BYTES_MAX,
+    CHECKPOINT_BYTES, FLUSH_CHARGE_BYTES, PROGRESS_INSTRUCTIONS, STATE_LOCK_WAIT,
+    UNSYNCED_BYTES_MAX,
 };
 use crate::memtable::{ChangeBatches, Memtables, RecordCache, merge, prefetch_value};
 use crate::space::DiskSpace;
 use crate::throttle::IoThrottle;
 use crate::types::StoredMembership;
+
+/// Number of bytes charged to the throttle for every [`PROGRESS_INSTRUCTIONS`] instructions that a
+/// flush executes. Flushes are charged by instruction count because writing small rows costs more
+/// CPU than I/O.
+const PROGRESS_COST_BYTES: u64 = 512;
+
+/// Number of records that a flush loads into the CPU cache at once. The flush does not yield its
+/// core in the meantime.
+const FLUSH_GROUP_KEYS: usize = 32;
+
+/// Number of keys whose pages a flush loads at once if the disk is slow.
+const FLUSH_READ_AHEAD_KEYS: usize = 512;
+
+/// Maximum time that a checkpoint waits for readers. This is much longer than the apply worker
+/// holds a read transaction for one batch. If the wait times out, for example during a snapshot,
+/// the next checkpoint copies the remaining pages.
+const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
+
+/// Maximum number of change log segments deleted per flush or vacuum, because the apply worker may
+/// be waiting for that task to finish. If deletion falls behind, segments grow until it keeps up.
+const EXPIRED_CHANGE_SEGMENTS_MAX: usize = 32;
 
 /// The changes from one or more complete batches.
 pub struct Flush {

@@ -17,8 +17,11 @@ use super::error::{StateFileError, is_corruption};
 use super::sqlite_state::{RemoveOldFile, SqliteState};
 use crate::error::{StoreError, chain, state_error};
 use crate::files;
-use crate::limits::IDLE_WAL_BYTES_MAX;
 use crate::throttle::IoThrottle;
+
+/// Maximum size of a write-ahead log that a vacuum leaves untruncated. Reclaiming so little space
+/// is not worth an fsync.
+const IDLE_WAL_BYTES_MAX: u64 = 1 << 20;
 
 /// Copies the state to a new file if its file is mostly empty; otherwise truncates its WAL. Starts
 /// no further steps once `is_interrupted` is true.

@@ -47,7 +47,7 @@ pub struct Stats {
 
 /// Polling interval for `--follow`. It is short enough to feel responsive, but puts negligible load
 /// on the nodes.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Prints log lines.
 pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
@@ -80,7 +80,7 @@ pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
 }
 
 /// Formats a call's log messages and its fault, if any, one per line.
-pub(super) fn call_text(record: &CallRecord) -> String {
+pub fn call_text(record: &CallRecord) -> String {
     let CallRecord { shard, index, time, named, function, ended, lines, .. } = record;
     let before = format!("{} {shard}/{} {named} {function}", print_time(*time), index.get());
     let print_line =

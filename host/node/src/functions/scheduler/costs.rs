@@ -9,10 +9,19 @@ use std::time::Duration;
 use aspen_core::function::{Call, CallEndKind, CallReport, GuestFault};
 use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, Owner};
 
-use crate::limits::{
-    CALL_COST_MIN, FUEL_NANOS_MAX, FUNCTIONS_KNOWN_MAX, LOG_WORK, QUANTUM_FUEL_PER_NANO,
-    QUANTUM_GROWTH,
-};
+use crate::limits::{LOG_WORK, QUANTUM_FUEL_PER_NANO};
+
+/// The lowest estimate of a call's duration, which bounds the number of calls in a log.
+const CALL_COST_MIN: Duration = Duration::from_micros(10);
+
+/// The longest that one unit of fuel is believed to take, in nanoseconds.
+const FUEL_NANOS_MAX: u64 = 8;
+
+/// The factor by which a preempted call's estimate grows.
+const QUANTUM_GROWTH: u32 = 8;
+
+/// Number of recently called functions whose cost is cached, at about 150 bytes each.
+const FUNCTIONS_KNOWN_MAX: usize = 4096;
 
 /// The weight of a new measurement is one in this many, as in TCP's estimator (RFC 6298).
 const SMOOTHING: u32 = 8;

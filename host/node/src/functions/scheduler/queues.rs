@@ -23,10 +23,19 @@ use aspen_core::ids::{Owner, ShardId};
 use tokio::time::Instant;
 
 use super::costs::{Costs, Estimate, FunctionId};
-use crate::limits::{
-    ANTICIPATION, BACKGROUND_WORK_MIN, LOG_WORK, QUEUE_WAIT, QUEUED_MAX, SCHEDULER_SWEEP_INTERVAL,
-    SHARE_BURST,
-};
+use crate::limits::{LOG_WORK, QUEUE_WAIT, QUEUED_MAX, SCHEDULER_SWEEP_INTERVAL};
+
+/// The least capacity that a query or cross-shard call occupies. They are not preempted, so this
+/// bounds the effect of wrong estimates.
+const BACKGROUND_WORK_MIN: Duration = Duration::from_millis(1);
+
+/// How long a principal counts as active after its last response. A client on the same network
+/// sends its next request within this time.
+const ANTICIPATION: Duration = Duration::from_millis(2);
+
+/// How far a principal may exceed its fair share before it is throttled for another principal. This
+/// is enough that a single request never causes throttling of short calls.
+const SHARE_BURST: Duration = Duration::from_millis(20);
 
 /// Where a call runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
