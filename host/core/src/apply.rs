@@ -65,10 +65,61 @@ pub fn apply<S: State>(
     shard: ShardId,
     entry: &Entry,
 ) -> Result<AppliedEntry, HostError> {
+    check_runs(functions, state.header().profile)?;
+    let header = advance_clock(state, entry);
+    expire(state, shard, &header)?;
+
+    let context = Context {
+        shard,
+        router: header.router,
+        time: header.clock,
+        seed: entry.seed,
+        caller: entry.caller,
+        owner: entry.tenant.as_ref().map_or(Owner::ADMIN, |tenant| tenant.owner),
+        profile: header.profile,
+        quantum: entry.quantum,
+        priority: entry.stamp,
+    };
+    let status = match &entry.request {
+        Some(request) => state.resident().sessions.status(request, &entry.caller),
+        None => RequestStatus::New,
+    };
+    let is_new = status == RequestStatus::New;
+    let effect = match status {
+        RequestStatus::Repeat(_) if is_injected(Bug::ForgetSessions) => {
+            run(state, functions, &context, entry)?
+        }
+        RequestStatus::Repeat(outcome) => {
+            return Ok(AppliedEntry { outcome, called: None });
+        }
+        RequestStatus::Expired => Refusal::SequenceExpired.into(),
+        RequestStatus::NoSession => Refusal::SessionUnknown.into(),
+        RequestStatus::New => run(state, functions, &context, entry)?,
+    };
+
+    // A retry gets the stored outcome if that is final, and otherwise runs again.
+    let is_final = match entry.command {
+        // Record even a transient outcome, unless the session is closed or the client has
+        // acknowledged the request.
+        Command::Conclude(_) => is_new && !header.is_sealed(),
+        _ => !effect.is_transient(),
+    };
+    let applied = finish(state, effect);
+    if let Some(claim) = &entry.claim {
+        idempotency::store(state, &context, claim, &applied.outcome)?;
+    }
+    if is_final && let Some(request) = &entry.request {
+        state.resident_mut().sessions.keep(request, header.clock, applied.outcome.clone());
+    }
+    Ok(applied)
+}
+
+/// Advances the shard's clock to the entry's time, and returns the new header.
+fn advance_clock<S: State>(state: &mut S, entry: &Entry) -> Header {
     let mut header = state.header();
-    check_runs(functions, header.profile)?;
     let before = header.clock;
-    header.clock = header.clock.max(entry.stamp).max(entry.command.follows().unwrap_or_default());
+    // The clock never goes back, even if a new leader's clock is behind its predecessor's.
+    header.clock = before.max(entry.stamp).max(entry.command.follows().unwrap_or_default());
     #[cfg(madsim)]
     if is_injected(Bug::LocalClockExpiry) {
         header.clock = crate::bug::local_clock();
@@ -80,66 +131,28 @@ pub fn apply<S: State>(
         header.reshard.stage = crate::state::ReshardStage::Copying;
     }
     state.set_header(header);
-    let resident = state.resident_mut();
+
+    // Clients could not renew their leases during an outage, so these get that time back.
     if let Command::Resume { gap_ms } = entry.command {
-        resident.leases.resume(before.max(header.clock.before(gap_ms)), header.clock);
+        let outage_start = before.max(header.clock.before(gap_ms));
+        state.resident_mut().leases.resume(outage_start, header.clock);
     }
+    header
+}
+
+/// Removes what has expired by the shard's clock, so that the command does not see it.
+fn expire<S: State>(state: &mut S, shard: ShardId, header: &Header) -> Result<(), HostError> {
+    let resident = state.resident_mut();
     resident.sessions.expire(header.clock);
     resident.locks.expire(header.clock);
     resident.change_log.compact(header.clock);
     resident.catalog_log.expire(resident.change_log.status().retention, header.clock);
+    // The keys of a sealed shard must not change, because a reshard is copying the last of them.
     if !header.is_sealed() || is_injected(Bug::ExpireWhenSealed) {
         expire_leases(state, shard, header.clock)?;
     }
     uploads::expire(state, header.clock);
-
-    let known = match &entry.request {
-        Some(request) => state.resident().sessions.status(request, &entry.caller),
-        None => RequestStatus::New,
-    };
-    let time = header.clock;
-    let profile = header.profile;
-    let router = header.router;
-    let seed = entry.seed;
-    let caller = entry.caller;
-    let owner = entry.tenant.as_ref().map_or(Owner::ADMIN, |tenant| tenant.owner);
-    let context = Context {
-        shard,
-        router,
-        time,
-        seed,
-        caller,
-        owner,
-        profile,
-        quantum: entry.quantum,
-        priority: entry.stamp,
-    };
-    let is_new = known == RequestStatus::New;
-    let effect = match known {
-        RequestStatus::Repeat(_) if is_injected(Bug::ForgetSessions) => {
-            run(state, functions, &context, entry)?
-        }
-        RequestStatus::Repeat(outcome) => {
-            return Ok(AppliedEntry { outcome, called: None });
-        }
-        RequestStatus::Expired => Refusal::SequenceExpired.into(),
-        RequestStatus::NoSession => Refusal::SessionUnknown.into(),
-        RequestStatus::New => run(state, functions, &context, entry)?,
-    };
-    let is_final = match entry.command {
-        // Record even a transient outcome, unless the session is closed or the client has
-        // acknowledged the request.
-        Command::Conclude(_) => is_new && !header.is_sealed(),
-        _ => !effect.is_transient(),
-    };
-    let applied = finish(state, effect);
-    if let Some(claim) = &entry.claim {
-        idempotency::store(state, &context, claim, &applied.outcome)?;
-    }
-    if let Some(request) = entry.request.as_ref().filter(|_| is_final) {
-        state.resident_mut().sessions.keep(request, header.clock, applied.outcome.clone());
-    }
-    Ok(applied)
+    Ok(())
 }
 
 /// Encodes the outcome and adds it to the digest, unless the command's writer has done so.
@@ -153,6 +166,7 @@ fn finish<S: State>(state: &mut S, effect: Effect) -> AppliedEntry {
     }
 }
 
+/// Runs the command of an entry that its session has not seen before.
 fn run<S: State>(
     state: &mut S,
     functions: &dyn Functions,
@@ -161,23 +175,15 @@ fn run<S: State>(
 ) -> Result<Effect, HostError> {
     // This follows the session lookup. If a retry of an applied request were refused, the client
     // would send it to another shard, which would apply it again.
-    let is_sealed = state.header().is_sealed();
-    // The parts of a component are not visible, and a new shard may need them under the seal.
-    let is_import = entry.request.is_none() && matches!(entry.command, Command::UploadPart(_));
-    if is_sealed && !entry.command.ignores_layout() && !is_import {
-        return Ok(Refusal::Sealed.into());
-    }
-    let current = context.router.layout();
-    let is_empty = context.shard != ShardId::SYSTEM && !context.router.has(context.shard);
-    let is_misrouted = entry.layout != current || (is_empty && !is_import);
-    if is_misrouted && !entry.command.ignores_layout() && !is_injected(Bug::IgnoreLayout) {
-        return Ok(Refusal::WrongLayout { current }.into());
+    if let Err(refusal) = check_layout(&state.header(), context, entry) {
+        return Ok(refusal.into());
     }
     if let Some(claim) = &entry.claim
         && let Some(outcome) = idempotency::respond(state, context, claim, &entry.command)?
     {
         return Ok(outcome.into());
     }
+
     let deploy = &Deploy { context, tenant: entry.tenant.as_ref() };
     match &entry.command {
         Command::Upload(_) | Command::UploadPart(_) | Command::FinishUpload { .. }
@@ -196,7 +202,7 @@ fn run<S: State>(
         },
         Command::Call(call) => call::run(state, functions, context, call, None),
         Command::Upload(upload) => Ok(components::upload(state, functions, deploy, upload)?.into()),
-        Command::Tick if is_sealed => Ok(Outcome::Ticked.into()),
+        Command::Tick if state.header().is_sealed() => Ok(Outcome::Ticked.into()),
         Command::Tick => {
             idempotency::expire(state, context)?;
             quotas::count(state).map(|_| Outcome::Ticked.into())
@@ -253,6 +259,26 @@ fn run<S: State>(
     }
 }
 
+/// Refuses an entry if a reshard has sealed the shard, or if it was routed by another layout.
+fn check_layout(header: &Header, context: &Context, entry: &Entry) -> Result<(), Refusal> {
+    if entry.command.ignores_layout() {
+        return Ok(());
+    }
+    // The parts of a component are not visible, and a new shard may need them under the seal.
+    let is_import = entry.request.is_none() && matches!(entry.command, Command::UploadPart(_));
+    if header.is_sealed() && !is_import {
+        return Err(Refusal::Sealed);
+    }
+
+    let current = context.router.layout();
+    let is_outside_layout = context.shard != ShardId::SYSTEM && !context.router.has(context.shard);
+    let is_misrouted = entry.layout != current || (is_outside_layout && !is_import);
+    if is_misrouted && !is_injected(Bug::IgnoreLayout) {
+        return Err(Refusal::WrongLayout { current });
+    }
+    Ok(())
+}
+
 /// Validates `reads` at the current revision and returns the conflicts, as a transaction would.
 /// Rejects a read set that exceeds a limit.
 pub fn check_reads(
@@ -269,13 +295,14 @@ pub fn check_reads(
 
 /// Returns a local failure if this binary does not support the profile.
 fn check_runs(functions: &dyn Functions, profile: ProfileId) -> Result<(), HostError> {
-    let what =
-        || format!("the shard's functions require {profile}, which this binary does not support");
     if functions.runs(profile) {
-        Ok(())
-    } else {
-        Err(HostError::new("applying", what() + ": install a newer version of Aspen"))
+        return Ok(());
     }
+    let reason = format!(
+        "the shard's functions require {profile}, which this binary does not support: install a \
+         newer version of Aspen"
+    );
+    Err(HostError::new("applying", reason))
 }
 
 fn switch_profile<S: State>(
@@ -330,11 +357,18 @@ fn expire_leases<S: State>(state: &mut S, shard: ShardId, now: Timestamp) -> Res
     let mut gone = 0;
     let mut next = first_due(state.resident(), now);
     while let Some((_, payer)) = next {
+        // A revision has one owner, so it takes only consecutive leases with the same payer.
         let mut writer = Writer::begin(state).owned_by(payer);
-        while let Some((lease, _)) = next.filter(|it| it.1 == payer) {
+        while let Some((lease, next_payer)) = next
+            && next_payer == payer
+        {
             // Count an empty lease as one key, since expiring it also takes time.
             gone += writer.end_lease(lease)?.max(1) as usize;
-            next = first_due(writer.state().resident(), now).filter(|_| gone < EXPIRE_KEYS_MAX);
+            next = if gone < EXPIRE_KEYS_MAX {
+                first_due(writer.state().resident(), now)
+            } else {
+                None
+            };
         }
         writer.finish(shard, || Cause::Expiry, |_| ByteView::default());
     }
@@ -344,7 +378,11 @@ fn expire_leases<S: State>(state: &mut S, shard: ShardId, now: Timestamp) -> Res
 /// Returns the first expired lease that has no locked keys, and who pays for its changes.
 fn first_due(resident: &Resident, now: Timestamp) -> Option<(LeaseId, Owner)> {
     let Resident { leases, locks, change_log, .. } = resident;
-    let is_locked = |lease: &LeaseId| leases.keys(*lease).any(|key| locks.holder(key).is_some());
-    let lease = leases.due(now).find(|lease| locks.is_free() || !is_locked(lease))?;
-    Some((lease, leases.get(lease).map_or(Owner::ADMIN, |it| change_log.payer(it.owner))))
+    for lease in leases.due(now) {
+        if locks.is_free() || leases.keys(lease).all(|key| locks.holder(key).is_none()) {
+            let payer = leases.get(lease).map_or(Owner::ADMIN, |held| change_log.payer(held.owner));
+            return Some((lease, payer));
+        }
+    }
+    None
 }
