@@ -10,6 +10,7 @@
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `error`, `limits`, `config`: errors, bounds, startup settings and the data directory
+//! - `if_blocked`: whether a request may wait
 //! - `peer`: cluster members and the messages between them
 //! - `replica`: one replica of one shard
 //! - `replication`: this node's set of replicas, which the features below build on
@@ -48,6 +49,7 @@ extern crate madsim_tokio as tokio;
 mod error;
 mod limits;
 mod config;
+mod if_blocked;
 mod peer;
 mod replica;
 mod replication;

@@ -1,7 +1,8 @@
 //! The node-local limits that several modules share, or that users can observe.
 //!
 //! Guarantees that changing these limits does not affect any replicated decision. Out of scope:
-//! cluster-wide limits (`aspen_core::limits`), and limits with one user, which are beside that user.
+//! cluster-wide limits (`aspen_core::limits`), and limits with one user, which are
+//! beside that user.
 
 use std::time::Duration;
 

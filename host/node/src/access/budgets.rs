@@ -22,6 +22,7 @@ use aspen_protocol::{BudgetUsage, ErrorReply, Request, cost};
 use crate::access::control::AccessControl;
 use crate::access::grants::peer;
 use crate::access::usage::Meter;
+use crate::if_blocked::IfBlocked;
 use crate::limits::BUDGETS_MAX;
 use crate::replication::system;
 
@@ -93,10 +94,14 @@ pub async fn admit_step(
 }
 
 /// Deducts `units` from either all of the meters or none.
-pub async fn admit(meters: &[Arc<Meter>], units: u64, may_wait: bool) -> Result<(), ErrorReply> {
+pub async fn admit(
+    meters: &[Arc<Meter>],
+    units: u64,
+    if_blocked: IfBlocked,
+) -> Result<(), ErrorReply> {
     for (taken, meter) in meters.iter().enumerate() {
         let refund = |_: &ErrorReply| meters[..taken].iter().for_each(|it| it.refund(units));
-        meter.admit_or_defer(units, may_wait).await.inspect_err(refund)?;
+        meter.admit_or_defer(units, if_blocked).await.inspect_err(refund)?;
     }
     Ok(())
 }

@@ -23,6 +23,7 @@ use aspen_protocol::{BudgetUsage, ClientUsage, ErrorReply};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::if_blocked::IfBlocked;
 use crate::limits::{BUDGET_BURST, BUDGET_WAIT, TENANT_RESPONSE_BYTES_MAX};
 
 /// Minimum budget, in work units per second, for keep-alives and sessions. A client with a tiny
@@ -182,9 +183,13 @@ impl Meter {
         }
     }
 
-    /// Like [`Self::admit`] if `may_wait` is true. Otherwise returns `Deferred` instead of waiting.
-    pub async fn admit_or_defer(&self, units: u64, may_wait: bool) -> Result<(), ErrorReply> {
-        if may_wait {
+    /// Like [`Self::admit`], but may return `Deferred` instead of waiting.
+    pub async fn admit_or_defer(
+        &self,
+        units: u64,
+        if_blocked: IfBlocked,
+    ) -> Result<(), ErrorReply> {
+        if if_blocked == IfBlocked::Wait {
             return self.admit(units).await;
         }
         self.try_admit(units).then_some(()).ok_or(ErrorReply::Deferred)

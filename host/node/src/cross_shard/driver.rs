@@ -34,14 +34,22 @@ pub async fn drive(
         loop {
             for action in actions {
                 match action {
-                    // The receiver may have been dropped.
-                    Action::Reply(replies) => drop(sender.take().map(|it| it.send(replies))),
+                    Action::Reply(replies) => {
+                        if let Some(sender) = sender.take() {
+                            // The receiver may have been dropped.
+                            let _ = sender.send(replies);
+                        }
+                    }
                     Action::Forget => guard.mark_done(),
                     other => in_flight.push(act(&node, layout, other)),
                 }
             }
             let Some(event) = in_flight.next().await else { return };
-            actions = event.map(|event| coordinator.step(event)).unwrap_or_default();
+            actions = match event {
+                Some(event) => coordinator.step(event),
+                // The sweep completes what an abandoned action has left.
+                None => vec![],
+            };
         }
     });
     replied.await.unwrap_or_default()
@@ -53,7 +61,10 @@ async fn act(node: &LocalNode, layout: LayoutId, action: Action) -> Option<Event
         Action::Prepare(shard, prepare) => {
             let vote =
                 propose_on(node, (shard, layout), Command::Prepare(prepare), PREPARE_WAIT).await;
-            Some(vote.map_or(Event::Unresponsive(shard), |it| Event::Voted(shard, it.0, it.1)))
+            match vote {
+                Some((outcome, time)) => Some(Event::Voted(shard, outcome, time)),
+                None => Some(Event::Unresponsive(shard)),
+            }
         }
         Action::Decide(decide) => {
             let replica = node.replica(decide.txn.coordinator)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{Caller, Timestamp, TxnId};
+use aspen_core::ids::{Caller, Owner, Timestamp, TxnId};
 use aspen_core::key::KeyRange;
 use aspen_core::refusal::Refusal;
 use aspen_core::two_phase::{Decide, Decision};
@@ -63,11 +63,8 @@ impl<'a> Waiter<'a> {
             let id = replica.lock_waiters.new_id(stamp.unwrap_or_else(|| replica.now()));
             (id, Instant::now() + node.timing().allow(limit, OPERATION_ROUND_TRIPS))
         });
-        replica.lock_waiters.block(
-            id,
-            by,
-            replica.reader.locks().prepared(&by).map(|held| held.owner),
-        );
+        let blocking_owner = replica.reader.locks().prepared(&by).map(|held| held.owner);
+        replica.lock_waiters.block(id, by, blocking_owner);
         let is_free = Instant::now() < until && Box::pin(unlocked(node, replica, by, until)).await;
         if is_free { Ok(()) } else { Err(in_progress(by)) }
     }
@@ -75,7 +72,9 @@ impl<'a> Waiter<'a> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.blocked.inspect(|(id, _)| self.replica.lock_waiters.remove(*id));
+        if let Some((id, _)) = self.blocked {
+            self.replica.lock_waiters.remove(id);
+        }
     }
 }
 
@@ -104,46 +103,81 @@ pub async fn wait_for_writers(
 /// Waits for an attempt to release its locks on this replica, and resolves them if that takes too
 /// long. Returns false if they are still held at `until`.
 pub async fn unlocked(node: &LocalNode, replica: &Replica, txn: TxnId, until: Instant) -> bool {
-    let held = || replica.reader.locks().prepared(&txn).map(|held| held.prepare_id);
-    let released = async {
-        while let (changed, Some(_)) = (replica.reader.locks_changed(), held()) {
-            changed.await;
-        }
-    };
-    let resolving = async {
-        while !node.is_stopping() {
-            sleep(node.timing().allow(LOCK_RESOLVE_DELAY, OPERATION_ROUND_TRIPS)).await;
-            if let Some(prepare_id) = held().filter(|_| replica.leader() == Some(node.id())) {
-                Box::pin(resolve(node, replica, txn, prepare_id)).await;
-            }
-        }
-    };
     tokio::select! {
         biased;
-        () = released => true,
+        () = released(replica, txn) => true,
         () = sleep_until(until) => false,
-        () = resolving => false,
+        () = keep_resolving(node, replica, txn) => false,
     }
+}
+
+/// Returns when an attempt holds no locks on this replica.
+async fn released(replica: &Replica, txn: TxnId) {
+    loop {
+        // Subscribe before checking, so that no notification is missed.
+        let changed = replica.reader.locks_changed();
+        if prepare_id_of(replica, txn).is_none() {
+            return;
+        }
+        changed.await;
+    }
+}
+
+/// Tries at intervals to resolve an attempt's locks, until the node stops.
+async fn keep_resolving(node: &LocalNode, replica: &Replica, txn: TxnId) {
+    while !node.is_stopping() {
+        sleep(node.timing().allow(LOCK_RESOLVE_DELAY, OPERATION_ROUND_TRIPS)).await;
+        if let Some(prepare_id) = prepare_id_of(replica, txn)
+            && replica.leader() == Some(node.id())
+        {
+            Box::pin(resolve(node, replica, txn, prepare_id)).await;
+        }
+    }
+}
+
+fn prepare_id_of(replica: &Replica, txn: TxnId) -> Option<u64> {
+    replica.reader.locks().prepared(&txn).map(|held| held.prepare_id)
 }
 
 /// Fetches and applies the decision for an attempt. Runs on the leader of the locked shard.
 pub async fn resolve(node: &LocalNode, replica: &Replica, txn: TxnId, prepare_id: u64) {
-    let settled = send_to_leader(node, txn.coordinator, LeaderRequest::Settle(txn), FINISH_WAIT);
     let held = replica.reader.locks().prepared(&txn).cloned();
-    let abort = Some(LeaderReply::Settled(Some(Decision::Abort)));
-    let allow = |wait| node.timing().allow(wait, OPERATION_ROUND_TRIPS);
-    let age = Duration::from_millis(replica.now().since(txn.started));
-    // Dropping a reservation is always safe, so it does not wait for a new coordinator.
-    let response = match held.filter(|it| it.prepare_id == prepare_id && !it.is_prepared()) {
-        Some(held) if !held.owner.is_admin() && age > allow(TENANT_RESERVATION_MAX) => abort,
-        Some(_) => timeout(allow(LOCK_RESOLVE_DELAY), settled).await.unwrap_or(abort),
-        None => settled.await,
+    let decision = match held {
+        Some(held) if held.prepare_id == prepare_id && !held.is_prepared() => {
+            decide_reservation(node, replica, txn, held.owner).await
+        }
+        // This shard may have voted, so only the coordinator's shard can decide.
+        _ => fetch_decision(node, txn).await,
     };
-    if let Some(LeaderReply::Settled(Some(decision))) = response {
-        let finish = Command::Finish(decision.finish(txn, replica.id, prepare_id));
-        // If this fails, the next request that hits the lock tries again to resolve it.
-        let _: Result<Bytes, ReplicaError> =
-            replica.propose(replica.encoded_entry(Caller::LOCAL, None, finish)).await;
+    let Some(decision) = decision else { return };
+    let finish = Command::Finish(decision.finish(txn, replica.id, prepare_id));
+    // If this fails, the next request that hits the lock tries again to resolve it.
+    let _: Result<Bytes, ReplicaError> =
+        replica.propose(replica.encoded_entry(Caller::LOCAL, None, finish)).await;
+}
+
+/// Returns the decision for an attempt that has only reserved its keys. Dropping a reservation is
+/// always safe, so this does not wait for a new coordinator.
+async fn decide_reservation(
+    node: &LocalNode,
+    replica: &Replica,
+    txn: TxnId,
+    owner: Owner,
+) -> Option<Decision> {
+    let age = Duration::from_millis(replica.now().since(txn.started));
+    let tenant_limit = node.timing().allow(TENANT_RESERVATION_MAX, OPERATION_ROUND_TRIPS);
+    if !owner.is_admin() && age > tenant_limit {
+        return Some(Decision::Abort);
+    }
+    let limit = node.timing().allow(LOCK_RESOLVE_DELAY, OPERATION_ROUND_TRIPS);
+    timeout(limit, fetch_decision(node, txn)).await.unwrap_or(Some(Decision::Abort))
+}
+
+/// Asks the coordinator's shard. Returns `None` if it does not respond, or is still deciding.
+async fn fetch_decision(node: &LocalNode, txn: TxnId) -> Option<Decision> {
+    match send_to_leader(node, txn.coordinator, LeaderRequest::Settle(txn), FINISH_WAIT).await? {
+        LeaderReply::Settled(decision) => decision,
+        _ => None,
     }
 }
 

@@ -33,6 +33,7 @@ pub async fn propose(
         // The wait is bounded, because the transaction may hold locks on other shards.
         let _ = Box::pin(timeout(PREPARE_WAIT / 3, replica.admit(1))).await;
     }
+    // An attempt that has a priority yielded when it made its reservation.
     if let Command::Prepare(Prepare { txn, owner, priority: None, .. }) = &command {
         yield_to_waiters(node, replica, txn.started, *owner).await;
     }
@@ -53,6 +54,7 @@ pub async fn reserve(
     let mut entries = EntryBatch::default();
     entries.push(&replica.entry(layout, Command::Reserve(reserve)));
     replica.propose_batched(&entries, None).await?;
+
     let until = Instant::now() + node.timing().allow(RESERVE_WAIT, REQUEST_ROUND_TRIPS / 2);
     let mut has_waited = false;
     while let Some((by, _)) = replica.reader.locks().blocks_attempt(txn, Some(priority), &locks) {
@@ -62,6 +64,8 @@ pub async fn reserve(
         }
     }
     yield_to_waiters(node, replica, priority, owner).await;
+
+    // Returning the records saves the coordinator a round trip.
     let fetch = Fetch::Keys(Vec::from_iter(locks.reads));
     Ok((replica.fetch(&fetch, Fetch::read).await?, has_waited))
 }

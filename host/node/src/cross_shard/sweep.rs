@@ -60,15 +60,18 @@ async fn sweep_shard(
         return Sightings::new();
     };
     let mut done = attempts.take_done(replica.id);
-    let is_left = |txn: &TxnId| before.contains(&(replica.id, *txn)) && !attempts.has(txn);
-    let found = locks.iter().map(|(txn, _)| txn).chain(commits.iter().map(|commit| &commit.txn));
-    let found: Sightings = found.map(|txn| (replica.id, *txn)).collect();
+
+    let mut found = Sightings::new();
     let mut work = FuturesUnordered::new();
-    for (txn, prepare_id) in locks.into_iter().filter(|(txn, _)| is_left(txn)) {
-        work.push(Leftover::Lock(txn, prepare_id).clean_up(node, replica));
+    for (txn, prepare_id) in locks {
+        found.insert((replica.id, txn));
+        if is_abandoned(attempts, before, replica.id, txn) {
+            work.push(Leftover::Lock(txn, prepare_id).clean_up(node, replica));
+        }
     }
     for commit in commits {
-        if is_left(&commit.txn) && !done.contains(&commit.txn) {
+        found.insert((replica.id, commit.txn));
+        if is_abandoned(attempts, before, replica.id, commit.txn) && !done.contains(&commit.txn) {
             work.push(Leftover::Commit(commit).clean_up(node, replica));
         }
     }
@@ -76,6 +79,7 @@ async fn sweep_shard(
         done.extend(completed);
     }
     drop(work);
+
     if !done.is_empty() {
         // If this fails, the next sweep finds these transactions again.
         let _: Result<Bytes, ReplicaError> = replica
@@ -83,6 +87,11 @@ async fn sweep_shard(
             .await;
     }
     found
+}
+
+/// True if the previous sweep found the transaction too, and this node is not driving it.
+fn is_abandoned(attempts: &Attempts, before: &Sightings, shard: ShardId, txn: TxnId) -> bool {
+    before.contains(&(shard, txn)) && !attempts.has(&txn)
 }
 
 /// The transactions of a shard that are not finished everywhere.
@@ -104,12 +113,12 @@ impl UnfinishedTxns {
         let inspect = replica.reader.inspect(|_, resident, _| {
             let all = &resident.locks;
             let locks = all.all_prepared().map(|(txn, held)| (*txn, held.prepare_id)).collect();
-            let committed = all.all_decided().filter(|(_, decision)| **decision != Decision::Abort);
-            let commit = |(txn, decision): (&TxnId, &Decision)| UnfinishedCommit {
-                txn: *txn,
-                finishes: decision.finishes(*txn),
-            };
-            let commits = committed.map(commit).collect();
+            let mut commits = vec![];
+            for (&txn, decision) in all.all_decided() {
+                if *decision != Decision::Abort {
+                    commits.push(UnfinishedCommit { txn, finishes: decision.finishes(txn) });
+                }
+            }
             Ok(UnfinishedTxns { locks, commits })
         });
         inspect.await

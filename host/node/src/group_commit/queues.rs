@@ -21,8 +21,30 @@ use tokio::sync::{Semaphore, oneshot};
 /// one round trip, and a failed attempt costs two.
 const CONTENDED_GROUPS: u32 = 4;
 
-/// A coordinator's shard, a principal, and the layout by which the transactions were split.
-pub type QueueId = (ShardId, Owner, LayoutId);
+/// What the transactions in one queue have in common.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct QueueId {
+    /// The coordinator's shard.
+    pub shard: ShardId,
+    pub owner: Owner,
+    /// The layout by which the transactions were split.
+    pub layout: LayoutId,
+}
+
+/// When a group takes its locks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Locking {
+    /// In the prepare, which fails if another transaction has changed or locked the keys.
+    Optimistic,
+    /// Before its members are sequenced, by reserving their keys. This costs a round trip.
+    Reserving,
+}
+
+/// A call, and its latest run.
+pub struct RanCall {
+    pub call: CrossShardCall,
+    pub run: Run,
+}
 
 /// The result of one attempt. An error means that the transaction did not commit.
 pub type Verdict = Result<CoordinatorReply, ErrorReply>;
@@ -53,8 +75,8 @@ struct Queue {
 pub struct Pending {
     arrival: u64,
     pub member: Member,
-    /// The call, and the run that `member` commits.
-    pub call: Option<Box<(CrossShardCall, Run)>>,
+    /// The run that `member` commits, or `None` for a client's transaction.
+    pub ran: Option<Box<RanCall>>,
     /// The number of attempts in which it met a lock or had a stale read.
     pub conflicts: u32,
     /// The priority of the first reservation under which it conflicted.
@@ -71,13 +93,13 @@ pub struct Pending {
 
 impl GroupQueues {
     /// Gives a transaction the position that it keeps in all of its attempts.
-    pub fn arrive(&self, member: Member, call: Option<Box<(CrossShardCall, Run)>>) -> Pending {
+    pub fn arrive(&self, member: Member, ran: Option<Box<RanCall>>) -> Pending {
         let arrival = self.arrivals.fetch_add(1, Ordering::Relaxed);
         let contention = Contention { escalations: 1, ..Contention::default() };
         Pending {
             arrival,
             member,
-            call,
+            ran,
             conflicts: 0,
             priority: None,
             was_aborted: false,
@@ -95,34 +117,38 @@ impl GroupQueues {
         !std::mem::replace(&mut queue.is_served, true)
     }
 
-    /// Takes the next group, and returns whether it must reserve its keys. After `None`, the task
-    /// that serves the queue must end.
-    pub fn pop(&self, id: QueueId) -> Option<(Vec<(Pending, VerdictSender)>, bool)> {
+    /// Takes the next group. After `None`, the task that serves the queue must end.
+    pub fn pop(&self, id: QueueId) -> Option<(Vec<(Pending, VerdictSender)>, Locking)> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(&id)?;
         let mut group: Vec<(Pending, VerdictSender)> = vec![];
         let mut bytes = 0;
-        while let Some(next) =
-            queue.waiting.first_entry().filter(|_| group.len() < GROUP_MEMBERS_MAX)
+        while group.len() < GROUP_MEMBERS_MAX
+            && let Some(next) = queue.waiting.first_entry()
         {
-            let (Pending { member, was_aborted, .. }, sender) = next.get();
+            let (pending, sender) = next.get();
             if sender.is_closed() {
+                // The request was canceled.
                 next.remove();
                 continue;
             }
-            bytes += member.bytes();
-            let is_full = bytes > GROUP_BYTES_MAX;
-            if group
-                .first()
-                .is_some_and(|(first, _)| is_full || (first.was_aborted && !was_aborted))
+            bytes += pending.member.bytes();
+            // The first member is always taken, so that every transaction gets a group.
+            if let Some((first, _)) = group.first()
+                && (bytes > GROUP_BYTES_MAX || (first.was_aborted && !pending.was_aborted))
             {
                 break;
             }
             group.push(next.remove());
         }
+
         queue.is_served = !group.is_empty();
-        let reserves = queue.contended > 0 || group.iter().any(|(it, _)| it.conflicts > 0);
-        queue.is_served.then_some((group, reserves))
+        if group.is_empty() {
+            return None;
+        }
+        let has_conflicted = group.iter().any(|(pending, _)| pending.conflicts > 0);
+        let is_contended = queue.contended > 0 || has_conflicted;
+        Some((group, if is_contended { Locking::Reserving } else { Locking::Optimistic }))
     }
 
     /// Returns the semaphore on which an owner's contended queues take turns.

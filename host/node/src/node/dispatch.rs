@@ -15,6 +15,7 @@ use crate::access::{AccessControl, Sender, audit, budgets};
 use crate::cross_shard::Attempts;
 use crate::functions::{FunctionRunner, query_batch, query_historical};
 use crate::group_commit::{GroupCommit, call_cross_shard, transact_cross_shard};
+use crate::if_blocked::IfBlocked;
 use crate::live::LiveQueries;
 use crate::monitoring::{RequestRecorder, Waits};
 use crate::reads::WatchLag;
@@ -48,12 +49,12 @@ impl Features {
 }
 
 /// Executes a batch of requests and returns the result of each, or an error that applies to all of
-/// them. `may_wait` is true if the client sent only one request. `requests` must not be empty.
+/// them. `requests` must not be empty.
 pub async fn dispatch(
     features: &Features,
     sender: &Sender<'_>,
     mut requests: Vec<Request>,
-    may_wait: bool,
+    if_blocked: IfBlocked,
     waits: &mut Waits,
 ) -> Result<Vec<Result<Response, ErrorReply>>, ErrorReply> {
     fn responses<R: TypedRequest>(
@@ -64,7 +65,7 @@ pub async fn dispatch(
     // The decoder has verified that a batch holds requests of one kind.
     Ok(match requests[0] {
         Request::Write { shard, .. } => responses::<request::Write>(
-            writes::write(&features.runner, sender, (shard, requests), may_wait, waits).await?,
+            writes::write(&features.runner, sender, shard, requests, if_blocked, waits).await?,
         ),
         Request::CrossShardCall { shard, .. } => {
             let calls = requests.into_iter().filter_map(|it| match it {
@@ -72,16 +73,16 @@ pub async fn dispatch(
                 _ => None,
             });
             let called =
-                call_cross_shard(&features.groups, sender, (shard, calls.collect()), may_wait);
+                call_cross_shard(&features.groups, sender, shard, calls.collect(), if_blocked);
             responses::<request::Write>(Box::pin(called).await?)
         }
         Request::Get { .. } => {
             let get =
                 |it: Request| if let Incoming::Get(it, _) = it.into() { Some(it) } else { None };
             let gets = requests.into_iter().filter_map(get).collect();
-            responses::<request::Get>(reads::get_batch(&features.node, gets, may_wait).await?)
+            responses::<request::Get>(reads::get_batch(&features.node, gets, if_blocked).await?)
         }
-        Request::Query(Query { shard, .. }) if !may_wait => {
+        Request::Query(Query { shard, .. }) if if_blocked == IfBlocked::Defer => {
             let call = |it| if let Request::Query(it) = it { Some(it.call) } else { None };
             let calls = requests.into_iter().filter_map(call).collect();
             responses::<Query>(Box::pin(query_batch(&features.runner, sender, shard, calls)).await?)

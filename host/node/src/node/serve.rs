@@ -36,6 +36,7 @@ use tracing::{Instrument, Span};
 use crate::access;
 use crate::access::{KnownClient, Meter, Sender, administration, audit, audit_range, budgets};
 use crate::idempotency::take_claim;
+use crate::if_blocked::IfBlocked;
 use crate::limits::{CLIENT_AHEAD_MAX, TENANT_AHEAD_MAX};
 use crate::monitoring::{
     SlowRequest, Waits, add_elapsed, end_of, function_of, kind_of, record_conflicts, span_of,
@@ -57,9 +58,9 @@ struct Batch<'a> {
     has_session: bool,
     /// See [`outlives_layout`].
     outlives_layout: bool,
+    /// False for a request about the node itself, which is served even with a stale access list.
     needs_list: bool,
-    /// True if the batch has only one request, so that waiting cannot delay other requests.
-    may_wait: bool,
+    if_blocked: IfBlocked,
     started: Instant,
     waits: Waits,
 }
@@ -75,6 +76,14 @@ struct Slot<'a> {
     admitted: Result<Vec<Arc<Meter>>, ErrorReply>,
 }
 
+/// The result of checking a batch's layout.
+enum LayoutCheck {
+    /// The batch does not depend on the layout, or apply checks it.
+    NotNeeded,
+    Passed(ShardRouter),
+    Failed(ErrorReply),
+}
+
 /// The result of each admitted request, or an error that applies to all of them.
 type Results = Result<Vec<Result<Response, ErrorReply>>, ErrorReply>;
 
@@ -84,13 +93,17 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         Ok(batch) => batch,
         Err(error) => return Box::pin(malformed(features, origin, body.len(), error)).await,
     };
+    // A new client sends its first get before it knows the layout, and leaves routing to the node.
     if let [(Request::Get { shard, keys, .. }, _)] = &mut requests[..]
         && *shard == UNROUTED
         && let Some(key) = keys.first()
     {
         let router = features.node.router();
-        (*shard, layout) = (router.shard(key.as_bytes()), router.layout());
+        *shard = router.shard(key.as_bytes());
+        layout = router.layout();
     }
+
+    // The requests of a batch have the same kind and shard, so the first stands for all of them.
     let first = &requests[0].0;
     let started = Instant::now();
     let needs_list = !access::is_about_node(first);
@@ -99,7 +112,9 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         Ok(client) => client,
         Err(error) => {
             let took = started.elapsed();
-            requests.iter().for_each(|(it, _)| features.recorder.record(kind_of(it), None, took));
+            for (request, _) in &requests {
+                features.recorder.record(kind_of(request), None, took);
+            }
             record_denial(features, origin, &error);
             return reject(&features.node, error);
         }
@@ -109,17 +124,21 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         Some(client) => &client.grant,
         None => &Grant::admin(),
     };
+
     // A request with an idempotency key is never part of a larger batch.
     let claim = take_claim(&features.access, &mut requests[0].0, client);
     let first = &requests[0].0;
-    let payer = match first.payer().filter(|_| client.is_none()) {
-        Some(payer) => budgets::admit_step(&features.access, payer, first, body.len()).await,
-        None => Ok(None),
-    };
-    let payer = match payer {
-        Ok(payer) => payer,
-        Err(error) => return reject(&features.node, error),
-    };
+    // A node that sends a step of a job names the principal that pays for it.
+    let mut payer = None;
+    if client.is_none()
+        && let Some(named) = first.payer()
+    {
+        match budgets::admit_step(&features.access, named, first, body.len()).await {
+            Ok(admitted) => payer = admitted,
+            Err(error) => return reject(&features.node, error),
+        }
+    }
+
     let mut batch = Batch {
         features,
         sender: Sender { origin, grant, client, payer, claim, layout },
@@ -129,7 +148,7 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         has_session: has_session(first),
         outlives_layout: outlives_layout(first),
         needs_list,
-        may_wait: requests.len() == 1,
+        if_blocked: IfBlocked::in_batch_of(requests.len()),
         started,
         waits: Waits { access: started.elapsed(), ..Waits::default() },
     };
@@ -138,7 +157,9 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
     }
     let (slots, admitted) = batch.admit(requests).await;
     batch.await_copy(&admitted).await;
-    let span = if batch.may_wait { slots[0].span.clone() } else { Span::none() };
+
+    // The work on a larger batch belongs to no single request's span.
+    let span = if let [only] = &slots[..] { only.span.clone() } else { Span::none() };
     let results = batch.execute(admitted).instrument(span).await;
     let results = batch.recheck(results).await;
     batch.respond(slots, results)
@@ -171,14 +192,14 @@ impl<'a> Batch<'a> {
         let sender = &self.sender;
         let mut since = Instant::now();
         let mut deferred_bytes = 0;
-        let router = self.check_layout();
+        let layout = self.check_layout();
         for &mut (ref mut request, bytes) in &mut requests {
             let kind = kind_of(request);
-            let is_first = slots.is_empty();
-            let admitted = self.admit_one(request, bytes, is_first).await.and_then(|meters| {
-                router.clone()?.map_or(Ok(()), |router| check_shard(&router, request))?;
-                Ok(meters)
-            });
+            let position = slots.len();
+            let admitted = match self.admit_one(request, bytes, position).await {
+                Ok(meters) => check_route(&layout, request).map(|()| meters),
+                Err(error) => Err(error),
+            };
             let function = self.features.recorder.logs_slow().then(|| function_of(request));
             let span = span_of(sender.origin.id, kind, self.shard, request);
             let redactor = Redactor::new(sender.grant, sender.caller(), sender.owner(), request);
@@ -187,6 +208,7 @@ impl<'a> Batch<'a> {
             }
             slots.push(Slot { kind, function, span, redactor, admitted });
         }
+
         // Charge for the bytes of deferred requests. Otherwise a client could send a whole batch
         // for one budget unit.
         if let Some(client) = sender.client
@@ -195,8 +217,13 @@ impl<'a> Batch<'a> {
             client.account.meter.charge(deferred_bytes / cost::UNIT_BYTES);
         }
         add_elapsed(&mut self.waits.queue_wait, &mut since);
-        let accepted = requests.into_iter().zip(&slots).filter(|(_, slot)| slot.admitted.is_ok());
-        let accepted = accepted.map(|((request, _), _)| request).collect();
+
+        let mut accepted = Vec::with_capacity(requests.len());
+        for ((request, _), slot) in requests.into_iter().zip(&slots) {
+            if slot.admitted.is_ok() {
+                accepted.push(request);
+            }
+        }
         (slots, accepted)
     }
 
@@ -208,31 +235,38 @@ impl<'a> Batch<'a> {
     /// Waits while the shard is paused for a reshard.
     async fn await_switch(&self) -> Result<(), ErrorReply> {
         let node = &self.features.node;
-        match self.routed_shard().filter(|it| is_switching(node, *it, self.sender.layout)) {
-            Some(shard) => Box::pin(await_switch(node, shard, self.sender.layout)).await,
-            None => Ok(()),
+        if let Some(shard) = self.routed_shard()
+            && is_switching(node, shard, self.sender.layout)
+        {
+            Box::pin(await_switch(node, shard, self.sender.layout)).await?;
         }
+        Ok(())
     }
 
     /// Delays writes while a reshard or a learner cannot keep up. Lease renewals never wait.
     async fn await_copy(&self, requests: &[Request]) {
-        let shard = self.routed_shard().filter(|_| self.has_session);
-        let replica = shard.and_then(|shard| self.features.node.replica(shard));
-        if let Some(replica) = replica.filter(|it| it.is_throttled())
+        if self.has_session
+            && let Some(shard) = self.routed_shard()
+            && let Some(replica) = self.features.node.replica(shard)
+            && replica.is_throttled()
             && !requests.iter().all(cost::is_upkeep)
         {
             Box::pin(replica.admit(requests.len() as u64)).await;
         }
     }
 
-    /// Checks the batch's layout and returns its router. Returns `None` if the batch needs no
-    /// check, or if the check is left to apply.
-    fn check_layout(&self) -> Result<Option<ShardRouter>, ErrorReply> {
-        let shard = self
-            .routed_shard()
-            .filter(|_| !is_injected(Bug::ReadWithoutLayout))
-            .filter(|_| !self.has_session || is_injected(Bug::RefuseBeforeSession));
-        shard.map(|shard| check_layout(&self.features.node, shard, self.sender.layout)).transpose()
+    /// Checks that the client routed the batch by the shard's current layout.
+    fn check_layout(&self) -> LayoutCheck {
+        let Some(shard) = self.routed_shard() else { return LayoutCheck::NotNeeded };
+        // A retry of an applied write must get its outcome, so only apply may refuse a write.
+        let is_left_to_apply = self.has_session && !is_injected(Bug::RefuseBeforeSession);
+        if is_left_to_apply || is_injected(Bug::ReadWithoutLayout) {
+            return LayoutCheck::NotNeeded;
+        }
+        match check_layout(&self.features.node, shard, self.sender.layout) {
+            Ok(router) => LayoutCheck::Passed(router),
+            Err(error) => LayoutCheck::Failed(error),
+        }
     }
 
     /// Checks a request's permissions and budgets. Returns the prefix meters that it is charged to.
@@ -240,17 +274,23 @@ impl<'a> Batch<'a> {
         &self,
         request: &mut Request,
         bytes: usize,
-        is_first: bool,
+        position: usize,
     ) -> Result<Vec<Arc<Meter>>, ErrorReply> {
         let access = &self.features.access;
         let mut prefixes = vec![];
-        access::stamp(access, self.sender.client.and_then(|it| it.principal.get()), request);
+        let principal = self.sender.client.and_then(|client| client.principal.get());
+        access::stamp(access, principal, request);
+
+        // A node has all permissions and no budget.
         if let Some(KnownClient { grant, account, .. }) = self.sender.client {
             let units = cost::before(request, bytes);
             let meter = if cost::is_upkeep(request) { &account.upkeep } else { &account.meter };
             // Only the first request may wait. This adds no delay, because the rest of the batch
             // needs the same budget.
-            meter.admit_or_defer(units, is_first).await?;
+            let is_first = position == 0;
+            let if_blocked = if is_first { IfBlocked::Wait } else { IfBlocked::Defer };
+            meter.admit_or_defer(units, if_blocked).await?;
+
             if let Err(needs) = authorize(grant, request)
                 && (is_first || !is_injected(Bug::SharedPermission))
             {
@@ -260,16 +300,18 @@ impl<'a> Batch<'a> {
             if self.sender.claim.is_some() {
                 grant.write_or_call_any().map_err(|needs| ErrorReply::Denied { needs })?;
             }
+
             prefixes = budgets::of_request(access, request).await;
-            // The first request in a batch is not refunded. Deferrals return immediately, so a full
-            // refund would let a client send batches at an unlimited rate.
-            let refund = |_: &ErrorReply| {
-                if self.may_wait || !is_first {
+            if let Err(error) = budgets::admit(&prefixes, units, self.if_blocked).await {
+                // The first request in a batch is not refunded. Deferrals return immediately, so a
+                // full refund would let a client send batches at an unlimited rate.
+                if self.if_blocked == IfBlocked::Wait || !is_first {
                     meter.refund(units);
                 }
-            };
-            budgets::admit(&prefixes, units, self.may_wait).await.inspect_err(refund)?;
+                return Err(error);
+            }
         }
+
         if self.shard != Some(ShardId::SYSTEM) {
             audit_range::check_reserved(request)?;
         }
@@ -290,6 +332,8 @@ impl<'a> Batch<'a> {
             let request = requests.swap_remove(0);
             return Ok(vec![Box::pin(audit_range::serve(node, watch_lag, request)).await]);
         }
+
+        // A change to the cluster is audited before it is proposed, so none goes unrecorded.
         let change = change_of(first);
         if let Some(change) = &change {
             let protocol = features.protocol.load(Ordering::Relaxed);
@@ -300,10 +344,13 @@ impl<'a> Batch<'a> {
                 error => error,
             })?;
         }
+
         follow(node, sender, first, self.time).await;
+        // While the guard exists, the scheduler counts this principal as competing for the shard.
         let shard = requests.iter().find_map(competing_shard);
         let _active = shard.map(|shard| features.runner.scheduler.track(sender.owner(), shard));
-        let results = dispatch(features, sender, requests, self.may_wait, &mut self.waits).await;
+        let results = dispatch(features, sender, requests, self.if_blocked, &mut self.waits).await;
+
         if let Some(change) = &change {
             let result = results.clone().and_then(|mut results| results.swap_remove(0));
             Box::pin(administration::after(access, sender.origin, change, &result)).await;
@@ -314,25 +361,29 @@ impl<'a> Batch<'a> {
     /// Rechecks the layout and the permissions, which may have changed during a long request such
     /// as a watch, or while the machine was stalled.
     async fn recheck(&self, mut results: Results) -> Results {
-        if !self.is_mutation {
-            self.check_layout()?;
+        if !self.is_mutation
+            && let LayoutCheck::Failed(error) = self.check_layout()
+        {
+            return Err(error);
         }
-        // The client sends the write again with the same id, and it then waits for the switch.
-        for result in results.iter_mut().flatten().filter(|_| self.has_session) {
-            if let Ok(Response::Outcome(outcome)) = result
-                && Outcome::refusal_of(outcome) == Some(Refusal::Sealed)
-            {
-                *result = Err(ErrorReply::Deferred);
-            }
+        if self.has_session
+            && let Ok(results) = &mut results
+        {
+            defer_sealed(results);
         }
+
         let Some(client) = self.sender.client else { return results };
-        // For a write, any other error would imply that it was not applied.
-        let withheld = |error| if self.is_mutation { ErrorReply::OutcomeUnknown } else { error };
-        access::check_not_expired(&self.features.node, client).map_err(withheld)?;
-        if self.needs_list && results.iter().flatten().any(Result::is_ok) {
-            access::ensure_current(&self.features.access).await.map_err(withheld)?;
+        let mut allowed = access::check_not_expired(&self.features.node, client);
+        let has_data = results.iter().flatten().any(Result::is_ok);
+        if allowed.is_ok() && self.needs_list && has_data {
+            allowed = access::ensure_current(&self.features.access).await;
         }
-        results
+        match allowed {
+            Ok(()) => results,
+            // For a write, any other error would imply that it was not applied.
+            Err(_) if self.is_mutation => Err(ErrorReply::OutcomeUnknown),
+            Err(error) => Err(error),
+        }
     }
 
     /// Records, redacts, encodes and charges each response.
@@ -345,45 +396,66 @@ impl<'a> Batch<'a> {
         let replica = shard.and_then(|shard| node.replica(shard));
         let time = replica.map_or(Timestamp::default(), |replica| replica.reader.entry_time());
         let mut encoded = batch::begin(time, node.router().layout());
+
+        // Only the admitted requests have results.
         let mut results = results.map(Vec::into_iter);
-        for (at, slot) in slots.iter().enumerate() {
+        for (position, slot) in slots.iter().enumerate() {
             let result = match (&slot.admitted, &mut results) {
                 (Err(error), _) => Err(error.clone()),
                 (_, Err(error)) => Err(error.clone()),
                 (Ok(_), Ok(results)) => results.next().expect("each request has a result"),
             };
             self.record(slot, &result, took);
+
             let mut response = result.unwrap_or_else(Response::Error);
-            let start = encoded.len();
             slot.redactor.response(&mut response);
             let response = with_current_addresses(node.membership(), response);
+            let start = encoded.len();
             append(&mut encoded, &response);
-            if let Some(client) = self.sender.client {
-                let units = cost::after(&response, encoded.len() - start);
-                client.account.meter.charge(units);
-                slot.admitted.iter().flatten().for_each(|meter| meter.charge(units));
-                // A deferred read pays the unit for a request when it is sent again.
-                if at > 0
-                    && !self.is_mutation
-                    && matches!(response, Response::Error(ErrorReply::Deferred))
-                    && let Ok(prefixes) = &slot.admitted
-                {
-                    client.account.meter.refund(1);
-                    prefixes.iter().for_each(|meter| meter.refund(1));
-                }
+            self.charge(slot, position, &response, encoded.len() - start);
+        }
+        self.hold(encoded.into())
+    }
+
+    /// Charges the client's budget and those of the prefixes for a response of this many bytes.
+    fn charge(&self, slot: &Slot<'_>, position: usize, response: &Response, bytes: usize) {
+        let Some(client) = self.sender.client else { return };
+        let units = cost::after(response, bytes);
+        client.account.meter.charge(units);
+        let Ok(prefixes) = &slot.admitted else { return };
+        for meter in prefixes {
+            meter.charge(units);
+        }
+
+        // A deferred read pays the unit for a request when it is sent again.
+        let is_deferred = matches!(response, Response::Error(ErrorReply::Deferred));
+        if is_deferred && position > 0 && !self.is_mutation {
+            client.account.meter.refund(1);
+            for meter in prefixes {
+                meter.refund(1);
             }
         }
-        let Some(tenant) = self.sender.client.filter(|it| !it.owner.is_admin()) else {
-            return encoded.into();
+    }
+
+    /// Counts a tenant's response against its limit until it has been sent, so that a tenant that
+    /// does not read its responses cannot fill the node's memory.
+    fn hold(&self, encoded: Bytes) -> Bytes {
+        let tenant = match self.sender.client {
+            Some(client) if !client.owner.is_admin() => client,
+            _ => return encoded,
         };
-        tenant.account.hold(encoded.into()).unwrap_or_else(|| {
-            if self.is_mutation {
-                // The session stores a write's outcome, so the client can retry.
-                return reject(node, ErrorReply::OutcomeUnknown);
+        if let Some(held) = tenant.account.hold(encoded) {
+            return held;
+        }
+        let error = if self.is_mutation {
+            // The session stores a write's outcome, so the client can retry.
+            ErrorReply::OutcomeUnknown
+        } else {
+            ErrorReply::Unavailable {
+                reason: "this principal has too many unread responses".into(),
             }
-            let reason = "this principal has too many unread responses".into();
-            reject(node, ErrorReply::Unavailable { reason })
-        })
+        };
+        reject(&self.features.node, error)
     }
 
     /// Adds a request to the metrics, the logs and, if it was denied, the audit log.
@@ -417,6 +489,27 @@ pub fn reject(node: &LocalNode, error: ErrorReply) -> Bytes {
     encode(&Timed { time: Timestamp::default(), layout, message: Response::Error(error) })
 }
 
+/// Checks that a request's keys belong to its shard, if the batch's layout had to be checked.
+fn check_route(layout: &LayoutCheck, request: &Request) -> Result<(), ErrorReply> {
+    match layout {
+        LayoutCheck::NotNeeded => Ok(()),
+        LayoutCheck::Passed(router) => check_shard(router, request),
+        LayoutCheck::Failed(error) => Err(error.clone()),
+    }
+}
+
+/// Defers the writes that a reshard's seal refused. The client sends each again with the same id,
+/// and it then waits for the switch.
+fn defer_sealed(results: &mut [Result<Response, ErrorReply>]) {
+    for result in results {
+        if let Ok(Response::Outcome(outcome)) = result
+            && Outcome::refusal_of(outcome) == Some(Refusal::Sealed)
+        {
+            *result = Err(ErrorReply::Deferred);
+        }
+    }
+}
+
 /// Rejects a malformed batch. It still counts against the budget, to limit flooding.
 async fn malformed(features: &Features, origin: Origin, bytes: usize, error: ErrorReply) -> Bytes {
     let Some(client) = features.access.grants.find(origin.id) else {
@@ -440,16 +533,22 @@ fn record_denial(features: &Features, origin: Origin, error: &ErrorReply) {
 
 /// Waits for the target shard's clock to reach the latest timestamp the client has seen.
 async fn follow(node: &LocalNode, sender: &Sender<'_>, request: &Request, time: Timestamp) {
-    let shard = request.shard().filter(|_| appends_entries(request));
+    if !appends_entries(request) {
+        return;
+    }
+    let Some(shard) = request.shard() else { return };
     let allowance = if sender.owner().is_admin() { CLIENT_AHEAD_MAX } else { TENANT_AHEAD_MAX };
-    let follow = |allowance| node.replica(shard?)?.follow(time, allowance);
-    while let Some(wait) = follow(allowance) {
+    loop {
+        let Some(replica) = node.replica(shard) else { return };
+        let Some(wait) = replica.follow(time, allowance) else { return };
         // Accept a timestamp that another shard has already reached. Otherwise, a clock fault that
         // left some shards ahead would stall writes until the other shards caught up.
         if node.replicas().any(|other| other.id != ShardId::SYSTEM && other.now() >= time) {
-            follow(Duration::MAX);
+            replica.follow(time, Duration::MAX);
             return;
         }
+        // The replica may be closed during the wait.
+        drop(replica);
         Box::pin(sleep(wait)).await;
     }
 }

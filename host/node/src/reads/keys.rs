@@ -8,62 +8,81 @@ use aspen_core::ids::{Revision, ViewId};
 use aspen_core::key::{Key, Value};
 use aspen_core::limits::{READ_BYTES_MAX, SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES, TXN_OPS_MAX};
 use aspen_core::state::{Header, Resident};
-use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, Item, Page, View};
 use aspen_protocol::request::Get;
 use aspen_protocol::{Consistency, ErrorReply, ScanRequest, Validated};
 
 use crate::cross_shard::wait_for_writers;
+use crate::if_blocked::IfBlocked;
 use crate::limits::BATCH_READ_BYTES;
-use crate::reads::validation::{needs_tombstones, read_unlocked, read_validated, try_read};
+use crate::reads::validation::{
+    ReadCheck, Unlocked, check_read, needs_tombstones, read_unlocked, read_validated,
+};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_replica};
 
+/// The records of a get at one revision, or the outcome that reports its failed conditions.
 type GetResult = Result<Validated<(Revision, Vec<Option<Record>>)>, ErrorReply>;
 
-/// Serves gets that have the same shard and consistency level, using one read index and one view. A
-/// get that is blocked by a lock is deferred, unless `may_wait` is true.
+/// Serves gets that have the same shard and consistency level, using one read index and one view.
 pub async fn get_batch(
     node: &LocalNode,
     gets: Vec<Get>,
-    may_wait: bool,
+    if_blocked: IfBlocked,
 ) -> Result<Vec<GetResult>, ErrorReply> {
     let Some(&Get { shard, consistency, .. }) = gets.first() else { return Ok(vec![]) };
     let replica = local_replica(node, shard)?;
     replica.ready(consistency).await?;
+
     let needs_resident = gets.iter().flat_map(|get| &get.reads).any(needs_tombstones);
     let keys = Vec::from_iter(gets.iter().flat_map(|get| &get.keys).take(TXN_OPS_MAX).cloned());
-    let read = move |view: &dyn View, resident: &Resident, header: Header| {
-        let mut results = Vec::with_capacity(gets.len());
-        let mut bytes = 0;
-        for Get { keys, reads, .. } in &gets {
-            let count = keys.len() + reads.len();
-            results.push(if count > TXN_OPS_MAX {
-                let reason = format!("request reads {count} keys; the limit is {TXN_OPS_MAX}");
-                Err(ErrorReply::Invalid { reason })
-            } else if bytes > BATCH_READ_BYTES {
-                Err(ErrorReply::Deferred)
-            } else {
-                let locked = |locks: &Locks| keys.iter().find_map(|key| locks.writer(key));
-                let read = || records(view, header, keys, &mut bytes);
-                match try_read((view, resident, header), reads, locked, read)? {
-                    Ok(Ok(result)) => result,
-                    Ok(Err(outcome)) => {
-                        bytes += outcome.len();
-                        Ok(Err(outcome))
-                    }
-                    Err(by) if may_wait => return Ok(Err(by)),
-                    Err(_) => Err(ErrorReply::Deferred),
-                }
-            });
+    read_unlocked(node, &replica, &keys, needs_resident, move |view, resident, header| {
+        read_gets(view, resident, header, &gets, if_blocked)
+    })
+    .await
+}
+
+/// Reads all gets from one view.
+fn read_gets(
+    view: &dyn View,
+    resident: &Resident,
+    header: Header,
+    gets: &[Get],
+    if_blocked: IfBlocked,
+) -> Result<Unlocked<Vec<GetResult>>, HostError> {
+    let mut results = Vec::with_capacity(gets.len());
+    let mut bytes = 0;
+    for Get { keys, reads, .. } in gets {
+        let count = keys.len() + reads.len();
+        if count > TXN_OPS_MAX {
+            let reason = format!("request reads {count} keys; the limit is {TXN_OPS_MAX}");
+            results.push(Err(ErrorReply::Invalid { reason }));
+            continue;
         }
-        Ok(Ok(results))
-    };
-    read_unlocked(node, &replica, &keys, needs_resident, read).await
+        if bytes > BATCH_READ_BYTES {
+            // The response is full, so the client resends the remaining gets.
+            results.push(Err(ErrorReply::Deferred));
+            continue;
+        }
+
+        let writer = keys.iter().find_map(|key| resident.locks.writer(key));
+        match check_read(view, resident, header, reads, writer)? {
+            ReadCheck::Passed => results.push(records(view, header, keys, &mut bytes)?),
+            ReadCheck::Failed(outcome) => {
+                bytes += outcome.len();
+                results.push(Ok(Err(outcome)));
+            }
+            ReadCheck::Locked(by) => match if_blocked {
+                IfBlocked::Wait => return Ok(Unlocked::BlockedBy(by)),
+                IfBlocked::Defer => results.push(Err(ErrorReply::Deferred)),
+            },
+        }
+    }
+    Ok(Unlocked::Read(results))
 }
 
 /// Reads the keys of one get, and adds their size to `bytes`.
-pub fn records(
+fn records(
     view: &dyn View,
     header: Header,
     keys: &[Key],
@@ -73,14 +92,16 @@ pub fn records(
     let limit = *bytes + READ_BYTES_MAX;
     for key in keys {
         let record = view.get(key)?;
-        *bytes += key.as_bytes().len() + record.as_ref().map_or(0, |it| it.value.as_bytes().len());
+        *bytes += key.as_bytes().len();
+        *bytes += record.as_ref().map_or(0, |record| record.value.as_bytes().len());
         if *bytes > limit {
             let reason = format!("response exceeds {READ_BYTES_MAX} bytes; read fewer keys");
             return Ok(Err(ErrorReply::Invalid { reason }));
         }
         records.push(record);
     }
-    Ok(Ok(Ok((header.revision, records))))
+    let result: GetResult = Ok(Ok((header.revision, records)));
+    Ok(result)
 }
 
 /// Reads one page of a range.
@@ -93,6 +114,7 @@ pub async fn scan(
         return scan_view(&replica, view, request).await.map(Ok);
     }
     replica.ready(request.consistency).await?;
+
     let reads = std::mem::take(&mut request.reads);
     let range = request.range.clone();
     // A stale read may miss transactions that commit after it begins. It ignores their locks, so
@@ -101,9 +123,15 @@ pub async fn scan(
     if !is_strict && replica.reader.status().header.prepared > 0 {
         wait_for_writers(node, &replica, &range).await?;
     }
-    let locked = move |locks: &Locks| locks.writer_in(&range).filter(|_| is_strict);
-    let read = move |view: &dyn View, header: Header| page(view, header, &request);
-    read_validated(node, &replica, reads, locked, read).await
+
+    read_validated(
+        node,
+        &replica,
+        reads,
+        move |locks| if is_strict { locks.writer_in(&range) } else { None },
+        move |view, header| page(view, header, &request),
+    )
+    .await
 }
 
 /// Reads a page of an open view.
@@ -117,8 +145,9 @@ async fn scan_view(
         return Err(ErrorReply::Invalid { reason });
     }
     let view = replica.views.find(view).ok_or(ErrorReply::ViewLost)?;
-    let read = move |_: &_| view.read(|view, header| page(view, header, &request));
-    replica.reader.offload(read).await.map_err(failed)
+    let read =
+        replica.reader.offload(move |_| view.read(|view, header| page(view, header, &request)));
+    read.await.map_err(failed)
 }
 
 /// Reads one page with the requested number of entries, up to the entry and byte limits.
@@ -133,6 +162,7 @@ pub fn page(view: &dyn View, header: Header, request: &ScanRequest) -> Result<Pa
             record.value = Value::new([]).expect("an empty value is allowed");
         }
         bytes += key.len() + record.value.as_bytes().len();
+        // A page has at least one item, however large, so that a scan always makes progress.
         if items.len() >= limit || (bytes > bytes_max && !items.is_empty()) {
             more = true;
             return false;

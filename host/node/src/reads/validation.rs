@@ -16,6 +16,7 @@ use aspen_core::transaction::{Expectation, Read};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
 use aspen_protocol::{ErrorReply, Validated};
+use bytes::Bytes;
 
 use crate::cross_shard::Waiter;
 use crate::replica::{Replica, failed};
@@ -32,14 +33,30 @@ pub async fn read_validated<T: Send + 'static>(
     read: impl Fn(&dyn View, Header) -> Result<T, HostError> + Sync + Send + 'static,
 ) -> Result<Validated<T>, ErrorReply> {
     let needs_resident = reads.iter().any(needs_tombstones);
-    let read = move |view: &dyn View, resident: &Resident, header: Header| {
-        try_read((view, resident, header), &reads, &locked, || read(view, header))
-    };
-    read_unlocked(node, replica, &[], needs_resident, read).await
+    read_unlocked(node, replica, &[], needs_resident, move |view, resident, header| {
+        let result = match check_read(view, resident, header, &reads, locked(&resident.locks))? {
+            ReadCheck::Passed => Ok(read(view, header)?),
+            ReadCheck::Failed(outcome) => Err(outcome),
+            ReadCheck::Locked(by) => return Ok(Unlocked::BlockedBy(by)),
+        };
+        Ok(Unlocked::Read(result))
+    })
+    .await
 }
 
 /// A result, or the cross-shard transaction that blocks it.
-type Unlocked<T> = Result<T, TxnId>;
+pub enum Unlocked<T> {
+    Read(T),
+    BlockedBy(TxnId),
+}
+
+/// Whether a read may proceed.
+pub enum ReadCheck {
+    Passed,
+    /// An earlier read is no longer valid. Has the encoded outcome that reports this.
+    Failed(Bytes),
+    Locked(TxnId),
+}
 
 /// Runs `read` until no lock blocks it. `read` receives the actual memory-resident state if
 /// `needs_resident` is true, and only the locks otherwise. `keys` are prefetched.
@@ -69,8 +86,8 @@ pub async fn read_unlocked<T: Send + 'static>(
                 .await
         };
         match response.map_err(failed)? {
-            Ok(response) => return Ok(response),
-            Err(by) => waiter.wait(by).await?,
+            Unlocked::Read(response) => return Ok(response),
+            Unlocked::BlockedBy(by) => waiter.wait(by).await?,
         }
     }
 }
@@ -83,20 +100,24 @@ pub fn needs_tombstones(read: &Read) -> bool {
     }
 }
 
-/// Runs `read` if no lock blocks it and the earlier `reads` are still valid.
-pub fn try_read<T>(
-    (view, resident, header): (&dyn View, &Resident, Header),
+/// Checks that no lock blocks a read, and that the earlier `reads` are still valid. `writer` is the
+/// transaction, if any, that has locked the keys that are about to be read.
+pub fn check_read(
+    view: &dyn View,
+    resident: &Resident,
+    header: Header,
     reads: &[Read],
-    locked: impl FnOnce(&Locks) -> Option<TxnId>,
-    read: impl FnOnce() -> Result<T, HostError>,
-) -> Result<Unlocked<Validated<T>>, HostError> {
-    let by = resident.locks.blocks_reads(reads).or_else(|| locked(&resident.locks));
-    if let Some(by) = by.filter(|_| !is_injected(Bug::IgnoreLocks)) {
-        return Ok(Err(by));
+    writer: Option<TxnId>,
+) -> Result<ReadCheck, HostError> {
+    if let Some(by) = resident.locks.blocks_reads(reads).or(writer)
+        && !is_injected(Bug::IgnoreLocks)
+    {
+        return Ok(ReadCheck::Locked(by));
     }
-    Ok(Ok(match aspen_core::apply::check_reads(view, resident, &header, reads)? {
-        Ok(conflicts) if conflicts.is_empty() => Ok(read()?),
-        Ok(conflicts) => Err(encode(&Outcome::Conflict { revision: header.revision, conflicts })),
-        Err(refusal) => Err(encode(&Outcome::Refused(refusal))),
-    }))
+    let outcome = match aspen_core::apply::check_reads(view, resident, &header, reads)? {
+        Ok(conflicts) if conflicts.is_empty() => return Ok(ReadCheck::Passed),
+        Ok(conflicts) => Outcome::Conflict { revision: header.revision, conflicts },
+        Err(refusal) => Outcome::Refused(refusal),
+    };
+    Ok(ReadCheck::Failed(encode(&outcome)))
 }
