@@ -36,21 +36,11 @@ pub fn run<S: State>(
     call: &Call,
     by: Option<&Firing<'_>>,
 ) -> Result<Effect, HostError> {
-    let checked = call.check().and_then(|()| context.check_shard([&call.key].into_iter()));
-    if let Err(refusal) = checked.and_then(|()| context.check_reads(&call.reads)) {
-        return Ok(refusal.into());
+    if let Some(outcome) = check_preconditions(state, context, call)? {
+        return Ok(outcome.into());
     }
-    if let Some(by) = state.resident().locks.blocks_reads(&call.reads) {
-        return Ok(Refusal::Locked { by }.into());
-    }
+
     let revision = state.header().revision;
-    match reads::check(state, state.resident(), revision, &call.reads, false)? {
-        Err(refusal) => return Ok(refusal.into()),
-        Ok(conflicts) if !conflicts.is_empty() => {
-            return Ok(Outcome::Conflict { revision, conflicts }.into());
-        }
-        Ok(_) => {}
-    }
     let locks = &state.resident().locks;
     let authority = by.map(|timer| timer.authority);
     let called = evaluate(state, locks, functions, context, revision.next(), call, authority)?;
@@ -60,6 +50,9 @@ pub fn run<S: State>(
     };
     let log = result.take_lines();
     let CallResult { end, fuel, writes, .. } = result;
+
+    // A fault reports the call's whole limit as its fuel. If the quantum was less, only that has
+    // run out, and the leader proposes the call again with a larger one.
     if matches!(end, CallEnd::Faulted(GuestFault::OutOfFuel))
         && context.quantum.is_some_and(|quantum| quantum < fuel)
     {
@@ -67,30 +60,60 @@ pub fn run<S: State>(
     }
     let ended = CallEndKind::of(&end);
     let called = ended.map(|ended| CallReport { component, ended, fuel, log, timer: None });
+    // Only a function that returns normally commits its writes.
     if !matches!(end, CallEnd::Returned(_)) {
         return Ok(Effect::Reply { outcome: Outcome::of_call(end, revision, fuel, 0), called });
     }
-    let done = by.map(|timer| &timer.done);
-    let done = done.filter(|done| writes.iter().all(|write| write.key() != done.key()));
+
+    let done = match by {
+        Some(Firing { done, .. }) if writes.iter().all(|write| write.key() != done.key()) => {
+            Some(done)
+        }
+        _ => None,
+    };
     if let Some(refusal) = check_limits(state, context, &writes, done)? {
         return Ok(refusal.into());
     }
+
     let mut writer = Writer::begin(state).owned_by(context.owner);
     for write in writes.iter().chain(done) {
         writer.write(write)?;
     }
     let count = writes.len() as u32;
-    let cause = || {
-        let function = || call.function.clone();
-        match by {
-            Some(_) => Cause::Timer { name: call.key.clone(), component, function: function() },
-            None => cause_of(context.caller, component, call),
-        }
-    };
-    let outcome = writer.finish(context.shard, cause, |revision| {
-        encode_inline(&Outcome::of_call(end, revision, fuel, count))
-    });
+    let outcome = writer.finish(
+        context.shard,
+        || cause_of(context.caller, component, call, by),
+        |revision| encode_inline(&Outcome::of_call(end, revision, fuel, count)),
+    );
     Ok(Effect::Done { outcome, called })
+}
+
+/// Returns the outcome of a call that must not run: it is invalid or misrouted, or its read set is
+/// locked or has changed.
+fn check_preconditions<S: State>(
+    state: &S,
+    context: &Context,
+    call: &Call,
+) -> Result<Option<Outcome>, HostError> {
+    if let Err(refusal) = check_request(context, call) {
+        return Ok(Some(Outcome::Refused(refusal)));
+    }
+    if let Some(by) = state.resident().locks.blocks_reads(&call.reads) {
+        return Ok(Some(Outcome::Refused(Refusal::Locked { by })));
+    }
+    let revision = state.header().revision;
+    Ok(match reads::check(state, state.resident(), revision, &call.reads, false)? {
+        Ok(conflicts) if conflicts.is_empty() => None,
+        Ok(conflicts) => Some(Outcome::Conflict { revision, conflicts }),
+        Err(refusal) => Some(Outcome::Refused(refusal)),
+    })
+}
+
+/// Checks a call's limits, and that its key and its read set belong to this shard.
+fn check_request(context: &Context, call: &Call) -> Result<(), Refusal> {
+    call.check()?;
+    context.check_shard([&call.key].into_iter())?;
+    context.check_reads(&call.reads)
 }
 
 /// Returns a refusal if the writes exceed a quota, or the caller's share of leases or timers.
@@ -110,9 +133,18 @@ fn check_limits<S: State>(
     Ok(over_share.or(quotas::check(state, context, writes.iter())?))
 }
 
-fn cause_of(caller: Caller, component: ComponentHash, call: &Call) -> Cause {
+/// Returns what the change log records about a call.
+fn cause_of(
+    caller: Caller,
+    component: ComponentHash,
+    call: &Call,
+    by: Option<&Firing<'_>>,
+) -> Cause {
     let key = call.key.clone();
     let function = call.function.clone();
+    if by.is_some() {
+        return Cause::Timer { name: key, component, function };
+    }
     if call.args.len() > CALL_ARGUMENTS_KEPT_MAX {
         return Cause::Call { caller, component, function };
     }

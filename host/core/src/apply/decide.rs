@@ -38,6 +38,7 @@ pub fn decide<S: State>(
 ) -> Result<Effect, HostError> {
     let Decide { txn, ref decision, ref replies } = *decide;
     let locks = &state.resident().locks;
+    // The first decision is final.
     if let Some(decided) = locks.decision(&txn) {
         return Ok(Outcome::Decided(decided.clone(), vec![]).into());
     }
@@ -47,52 +48,93 @@ pub fn decide<S: State>(
         }
         return Ok(abort(state, context, txn, vec![]));
     };
-    let Some(prepared) = locks.prepared(&txn).filter(|it| it.is_prepared()).cloned() else {
-        return Ok(Refusal::AttemptOver.into());
+    let prepared = match locks.prepared(&txn) {
+        Some(held) if held.is_prepared() => held.clone(),
+        _ => return Ok(Refusal::AttemptOver.into()),
     };
-    let committed = branches.iter().zip(0..).filter_map(|(branch, at)| Some((at, (*branch)?)));
-    let members = committed.zip(replies);
-    let mut outcomes = vec![];
-    for ((member, _), (requester, reply)) in members.clone() {
-        if member == 0 || !is_injected(Bug::UncheckedMembers) {
-            outcomes.extend(check(state, context, requester, reply)?.map(|it| (member, it)));
+
+    // Only the members that commit have a branch and a reply.
+    let mut members = Vec::with_capacity(replies.len());
+    let mut replies = replies.iter();
+    for (branch, position) in branches.iter().zip(0..) {
+        if let Some(branch) = *branch
+            && let Some((requester, reply)) = replies.next()
+        {
+            members.push(Committing { position, branch, requester, reply });
         }
     }
-    if !outcomes.is_empty() {
-        return Ok(abort(state, context, txn, outcomes));
+
+    let mut rejections = vec![];
+    for member in &members {
+        if member.position > 0 && is_injected(Bug::UncheckedMembers) {
+            continue;
+        }
+        if let Some(outcome) = check(state, context, member.requester, member.reply)? {
+            rejections.push((member.position, outcome));
+        }
     }
+    if !rejections.is_empty() {
+        return Ok(abort(state, context, txn, rejections));
+    }
+
     release(state, &txn);
     let time = context.time;
     state.set_header(Header { committed: time, ..state.header() });
+    let mut outcomes = Vec::with_capacity(members.len());
     let mut parts = prepared.parts().iter().peekable();
-    for ((member, branch), (Requester { caller, request, claim }, reply)) in members {
-        let context = &Context { caller: *caller, owner: prepared.owner, ..*context };
-        while let Some(part) = parts.next_if(|part| part.member <= member) {
+    for member in &members {
+        let caller = member.requester.caller;
+        let context = &Context { caller, owner: prepared.owner, ..*context };
+        // A member need not have a part on this shard, and `write` skips those that do not commit.
+        while let Some(part) = parts.next_if(|part| part.member <= member.position) {
             write(state, context, txn, part, &branches)?;
         }
-        let revision = state.header().revision;
-        let outcome = encode(&match reply {
-            CommitReply::Results(results) => {
-                let succeeded = branch == Branch::Then;
-                Outcome::Committed { revision, time, succeeded, results: results.clone() }
-            }
-            CommitReply::Function(ran) => {
-                Outcome::of_call(ran.end.clone(), revision, ran.fuel, ran.writes)
-            }
-        });
-        if let Some(claim) = claim {
-            idempotency::store(state, context, claim, &outcome)?;
-        }
-        let sessions = &mut state.resident_mut().sessions;
-        // An earlier member may have advanced the session's window.
-        if let Some(id) = request.filter(|id| sessions.status(id, caller) == RequestStatus::New) {
-            sessions.keep(&id, time, outcome[..].into());
-        }
-        outcomes.push((member, outcome));
+        outcomes.push((member.position, record_outcome(state, context, member)?));
     }
+
     let decision = Decision::Commit { branches, prepare_ids, time };
     state.resident_mut().locks.decide(txn, decision.clone());
     Ok(Outcome::Decided(decision, outcomes).into())
+}
+
+/// A member of a group that the decision commits.
+struct Committing<'a> {
+    position: u16,
+    branch: Branch,
+    requester: &'a Requester,
+    reply: &'a CommitReply,
+}
+
+/// Returns the outcome of a member whose writes were just applied, and stores it for retries.
+fn record_outcome<S: State>(
+    state: &mut S,
+    context: &Context,
+    member: &Committing<'_>,
+) -> Result<Bytes, HostError> {
+    let revision = state.header().revision;
+    let time = context.time;
+    let outcome = encode(&match member.reply {
+        CommitReply::Results(results) => {
+            let succeeded = member.branch == Branch::Then;
+            Outcome::Committed { revision, time, succeeded, results: results.clone() }
+        }
+        CommitReply::Function(ran) => {
+            Outcome::of_call(ran.end.clone(), revision, ran.fuel, ran.writes)
+        }
+    });
+
+    let Requester { caller, request, claim } = member.requester;
+    if let Some(claim) = claim {
+        idempotency::store(state, context, claim, &outcome)?;
+    }
+    let sessions = &mut state.resident_mut().sessions;
+    // An earlier member may have advanced the session's window.
+    if let Some(id) = request
+        && sessions.status(id, caller) == RequestStatus::New
+    {
+        sessions.keep(id, time, outcome[..].into());
+    }
+    Ok(outcome)
 }
 
 /// Returns the outcome of a request that must not commit. All locks are held at this point, so the
@@ -103,25 +145,31 @@ fn check<S: State>(
     requester: &Requester,
     reply: &CommitReply,
 ) -> Result<Option<Bytes>, HostError> {
-    let refused = |refusal| Ok(Some(encode(&Outcome::Refused(refusal))));
-    match requester.request.map(|id| state.resident().sessions.status(&id, &requester.caller)) {
-        Some(RequestStatus::Repeat(outcome)) => return Ok(Some(Bytes::from_owner(outcome))),
-        Some(RequestStatus::Expired) => return refused(Refusal::SequenceExpired),
-        Some(RequestStatus::NoSession) => return refused(Refusal::SessionUnknown),
-        Some(RequestStatus::New) | None => {}
+    if let Some(id) = &requester.request {
+        match state.resident().sessions.status(id, &requester.caller) {
+            RequestStatus::Repeat(outcome) => return Ok(Some(Bytes::from_owner(outcome))),
+            RequestStatus::Expired => return Ok(Some(refused(Refusal::SequenceExpired))),
+            RequestStatus::NoSession => return Ok(Some(refused(Refusal::SessionUnknown))),
+            RequestStatus::New => {}
+        }
     }
-    if let Some(claim) = requester.claim.as_ref().filter(|_| !is_injected(Bug::UncheckedDecision))
+    if let Some(claim) = &requester.claim
+        && !is_injected(Bug::UncheckedDecision)
         && let Some(outcome) = idempotency::check(state, context, claim, true)?
     {
         return Ok(Some(encode(&outcome)));
     }
-    if let CommitReply::Function(ran) = reply
-        && resolve(state, &ran.named, &ran.key)?.map(|it| it.component) != Some(ran.component)
-        && !is_injected(Bug::OldComponent)
-    {
-        return refused(Refusal::ComponentChanged);
+    if let CommitReply::Function(ran) = reply {
+        let current = resolve(state, &ran.named, &ran.key)?.map(|resolved| resolved.component);
+        if current != Some(ran.component) && !is_injected(Bug::OldComponent) {
+            return Ok(Some(refused(Refusal::ComponentChanged)));
+        }
     }
     Ok(None)
+}
+
+fn refused(refusal: Refusal) -> Bytes {
+    encode(&Outcome::Refused(refusal))
 }
 
 /// Aborts an undecided attempt. Releases its locks and keeps a record of the abort for as long as a
@@ -146,11 +194,16 @@ pub fn finish<S: State>(
     finish: &Finish,
 ) -> Result<Effect, HostError> {
     let Finish { txn, prepare_id, branches, time } = finish;
+    // A commit names the prepare that voted, so it does not apply to a late duplicate of it.
     let held = state.resident().locks.prepared(txn);
     if held.is_some_and(|held| prepare_id.is_none_or(|id| id == held.prepare_id))
         && let Some(prepared) = release(state, txn)
     {
-        let time = time.filter(|_| !is_injected(Bug::OwnTimes)).unwrap_or(context.time);
+        // All shards use the coordinator's commit time, so a historical read sees all or none.
+        let time = match time {
+            Some(time) if !is_injected(Bug::OwnTimes) => *time,
+            _ => context.time,
+        };
         let context = &Context { time, owner: prepared.owner, ..*context };
         for part in prepared.parts() {
             write(state, context, *txn, part, branches)?;
@@ -188,8 +241,12 @@ fn write<S: State>(
     for write in writes_of(branch.of(&part.transact)) {
         writer.write(write)?;
     }
+    // In the change log, each member of a group is a transaction with an id of its own.
     let txn = TxnId { nonce: txn.nonce.wrapping_add(part.member.into()), ..txn };
-    let cause = || Cause::CrossShard { txn, caller: part.caller, function: part.function.clone() };
-    writer.finish(context.shard, cause, |_| ByteView::default());
+    writer.finish(
+        context.shard,
+        || Cause::CrossShard { txn, caller: part.caller, function: part.function.clone() },
+        |_| ByteView::default(),
+    );
     Ok(())
 }

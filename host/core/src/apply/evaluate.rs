@@ -53,17 +53,24 @@ pub(crate) fn evaluate(
         fuel_limit: resolved.fuel_limit,
         quantum: context.quantum,
     };
+
+    // Without cross-shard transactions in flight, the reads need no check.
     if locks.is_free() {
         let called = call_in_scope(functions, view, &input, call, deployer, authority)?;
         return Ok(Ok((component, called)));
     }
+
+    // The keys of a call are known only after it has run, so its locks are checked afterward.
     let view = GuardedView::new(view, locks);
     let called = call_in_scope(functions, &view, &input, call, deployer, authority)?;
-    let by = locks.reserver(context.priority, called.writes.iter()).or(view.met(&called.writes));
-    Ok(match by.filter(|_| !called.is_on_wrong_path()) {
-        Some(by) => Err(Refusal::Locked { by }),
-        None => Ok((component, called)),
-    })
+    let reserver = locks.reserver(context.priority, called.writes.iter());
+    if let Some(by) = reserver.or(view.met(&called.writes))
+        // Such a call runs again on a coordinator, so waiting here would gain nothing.
+        && !called.is_on_wrong_path()
+    {
+        return Ok(Err(Refusal::Locked { by }));
+    }
+    Ok(Ok((component, called)))
 }
 
 /// The component that a call resolves to.

@@ -32,10 +32,13 @@ pub fn reserve<S: State>(state: &mut S, context: &Context, reserve: &Reserve) ->
         if held.is_prepared() {
             return Refusal::AttemptOver.into();
         }
+        // A later round of the same attempt extends its reservation.
         locks.merge(held.locks.clone());
     }
-    let held = hold(state, context, txn, owner, locks, Stage::Reserved { priority });
-    held.map_or_else(Effect::from, |_| Outcome::Ticked.into())
+    match hold(state, context, txn, owner, locks, Stage::Reserved { priority }) {
+        Ok(_) => Outcome::Ticked.into(),
+        Err(refusal) => refusal.into(),
+    }
 }
 
 /// Votes on each part, and locks the keys of those that it accepts.
@@ -44,12 +47,14 @@ pub fn prepare<S: State>(
     context: &Context,
     prepare: &Prepare,
 ) -> Result<Effect, HostError> {
+    // A duplicate gets the votes of the first prepare.
     if let Some(held) = state.resident().locks.prepared(&prepare.txn)
         && let Stage::Prepared { votes, .. } = &held.stage
     {
         let vote = Vote { prepare_id: held.prepare_id, parts: votes.clone() };
         return Ok(Outcome::Prepared(vote).into());
     }
+
     let mut locks = LockSet::default();
     let mut parts = vec![];
     let mut votes = vec![];
@@ -62,12 +67,15 @@ pub fn prepare<S: State>(
             Some(rejected) => rejected,
             None => vote(state, part)?,
         };
+
+        // A part that would fit without the earlier ones is not refused. It joins a later group.
         let more = part.transact.leases();
         let has_leases =
             more == 0 || check_grants(state.resident(), prepare.owner, leases + more).is_ok();
         if !votes.is_empty() && (bytes + encoded_len(&vote) > GROUP_BYTES_MAX || !has_leases) {
             vote = PartVote::Deferred;
         }
+
         if matches!(vote, PartVote::Yes { .. }) {
             if let Some(rejected) = growth.admit(context, &part.transact)? {
                 vote = rejected;
@@ -81,6 +89,7 @@ pub fn prepare<S: State>(
         votes.push(vote);
     }
     drop(growth);
+
     let stage = Stage::Prepared { parts, votes: votes.clone() };
     Ok(match hold(state, context, prepare.txn, prepare.owner, locks, stage) {
         Ok(prepare_id) => Outcome::Prepared(Vote { prepare_id, parts: votes }).into(),
@@ -101,6 +110,8 @@ fn hold<S: State>(
     header.last_prepare_id += 1;
     let pending = PendingPrepare { prepare_id: header.last_prepare_id, owner, locks, stage };
     let all = &mut state.resident_mut().locks;
+
+    // A late prepare must not revive an attempt that was aborted, even if that record has expired.
     let is_coordinator = context.shard == txn.coordinator;
     if is_coordinator && (all.decision(&txn).is_some() || Locks::is_too_old(&txn, context.time)) {
         return Err(Refusal::AttemptOver);
@@ -108,7 +119,10 @@ fn hold<S: State>(
     if (is_coordinator && !all.has_capacity_for_decision()) || !all.admits(&pending) {
         return Err(Refusal::TooManyPrepared);
     }
-    header.prepared += u64::from(all.release(&txn).is_none());
+
+    if all.release(&txn).is_none() {
+        header.prepared += 1;
+    }
     all.prepare(txn, pending);
     state.set_header(header);
     Ok(header.last_prepare_id)
@@ -123,47 +137,82 @@ fn check<S: State>(
     wanted: &LockSet,
 ) -> Result<Option<PartVote>, HostError> {
     let Prepare { txn, owner, priority, .. } = *prepare;
-    let transact = &part.transact;
-    // The runtime has enforced the limits of a call.
-    let checked = if part.function.is_some() { Ok(()) } else { transact.check() }
-        .and_then(|()| context.check_transact(transact))
-        .and_then(|()| context.check_shard(part.keys.iter().map(|(key, _)| key)))
-        .and_then(|()| transact.check_cross_shard());
-    if let Err(refusal) = checked {
+    if let Err(refusal) = check_request(context, part) {
         return Ok(Some(PartVote::Refused(refusal)));
     }
     if let Some((by, key)) = state.resident().locks.blocks_attempt(txn, priority, wanted) {
         return Ok(Some(PartVote::Locked(by, key)));
     }
-    for (key, revision) in part.keys.iter().filter(|_| !is_injected(Bug::StaleCallReads)) {
-        if state.get(key)?.map(|record| record.mod_revision) != *revision {
-            return Ok(Some(PartVote::Stale));
+    if is_stale(state, part)? {
+        return Ok(Some(PartVote::Stale));
+    }
+    Ok(check_shares(state, context, owner, &part.transact)?.map(PartVote::Refused))
+}
+
+/// Checks a part's limits, and that its keys belong to this shard.
+fn check_request(context: &Context, part: &Part) -> Result<(), Refusal> {
+    // The runtime has enforced the limits of a call.
+    if part.function.is_none() {
+        part.transact.check()?;
+    }
+    context.check_transact(&part.transact)?;
+    context.check_shard(part.keys.iter().map(|(key, _)| key))?;
+    part.transact.check_cross_shard()
+}
+
+/// Returns true if a key or a range that the part's function read has changed since.
+fn is_stale(view: &impl View, part: &Part) -> Result<bool, HostError> {
+    if !is_injected(Bug::StaleCallReads) {
+        for (key, revision) in &part.keys {
+            if view.get(key)?.map(|record| record.mod_revision) != *revision {
+                return Ok(true);
+            }
         }
     }
     for (range, expected) in &part.ranges {
         let mut found = RangeDigest::default();
-        state.scan(range, false, &mut |key, record| {
+        view.scan(range, false, &mut |key, record| {
             found.add(key, record.mod_revision);
+            // One key too many proves a change, and stopping bounds the cost of the scan.
             found.keys <= expected.keys
         })?;
         if found != *expected {
-            return Ok(Some(PartVote::Stale));
+            return Ok(true);
         }
     }
-    // A timer that fires is a condition of its call, and recording its run is always allowed.
-    let is_counted = |write: &&WriteOp| {
-        matches!(write, WriteOp::Delete { .. })
-            || read_keys(&transact.reads).next() != Some(write.key())
+    Ok(false)
+}
+
+/// Returns a refusal if a part exceeds its owner's share of leases, timers or the change log.
+fn check_shares<S: State>(
+    state: &S,
+    context: &Context,
+    owner: Owner,
+    transact: &Transact,
+) -> Result<Option<Refusal>, HostError> {
+    if let Err(refusal) = check_grants(state.resident(), owner, transact.leases()) {
+        return Ok(Some(refusal));
+    }
+    let counted = writes_of(&transact.then).filter(|write| !may_record_run(transact, write));
+    if let Some(refusal) = check_share(state, owner, counted)? {
+        return Ok(Some(refusal));
+    }
+
+    let Some(too_fast) = state.resident().change_log.check_rate(owner, context.time) else {
+        return Ok(None);
     };
-    let over_share = check_share(state, owner, writes_of(&transact.then).filter(is_counted))?;
-    let refusal = check_grants(state.resident(), owner, transact.leases()).err().or(over_share);
-    let too_fast = state.resident().change_log.check_rate(owner, context.time);
-    let branches = [&transact.then].into_iter().chain(&transact.otherwise);
-    let mut writes = branches.flat_map(|operations| writes_of(operations));
-    let refusal = refusal
-        .or(too_fast
-            .filter(|_| writes.any(|it| !is_internal(it.key().as_bytes()) || is_counted(&it))));
-    Ok(refusal.map(PartVote::Refused))
+    let otherwise = transact.otherwise.as_deref().unwrap_or_default();
+    let only_records_run = writes_of(&transact.then)
+        .chain(writes_of(otherwise))
+        .all(|write| is_internal(write.key().as_bytes()) && may_record_run(transact, write));
+    Ok(if only_records_run { None } else { Some(too_fast) })
+}
+
+/// Returns true if a write updates the key of the transaction's first condition. A timer that fires
+/// is that condition of its call, and recording its run is always allowed.
+fn may_record_run(transact: &Transact, write: &WriteOp) -> bool {
+    !matches!(write, WriteOp::Delete { .. })
+        && read_keys(&transact.reads).next() == Some(write.key())
 }
 
 /// Votes yes with the result of each operation, or no with the conflicts.
@@ -178,6 +227,9 @@ fn vote<S: State>(state: &S, part: &Part) -> Result<PartVote, HostError> {
     if !reads_hold && otherwise.is_none() {
         return Ok(PartVote::Conflict { revision, conflicts });
     }
+
+    // The branch depends on all shards' reads, so the vote has the results of both. A call returns
+    // its function's result instead.
     let then = results(state, if part.function.is_some() { &[] } else { then })?;
     let otherwise = results(state, otherwise.as_deref().unwrap_or_default())?;
     Ok(match (then, otherwise) {
@@ -217,6 +269,7 @@ fn results(
             }
         });
     }
+
     let bytes = got_bytes(operations, &results);
     let too_large = bytes > RESULTS_BYTES_MAX;
     Ok(if too_large { Err(Refusal::ResultsTooLarge { bytes: bytes as u64 }) } else { Ok(results) })

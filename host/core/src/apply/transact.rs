@@ -14,7 +14,7 @@ use crate::apply::{guard, quotas, reads};
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::entry::{Entry, Outcome};
-use crate::ids::{Caller, LayoutId, LeaseId, Owner, Timestamp};
+use crate::ids::{LayoutId, LeaseId, Owner};
 use crate::key::{Key, Pattern};
 use crate::limits::{
     CHANGE_OVERHEAD_BYTES, CHANGE_SET_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, RESULTS_BYTES_MAX,
@@ -37,6 +37,8 @@ pub fn run<S: State>(
     if let Some(by) = guard::blocks(state, transact) {
         return Ok(Refusal::Locked { by }.into());
     }
+
+    // The read set selects the branch. Without an else branch, a conflict ends the transaction.
     let revision = state.header().revision;
     let Transact { reads, then, otherwise, return_values } = transact;
     let checked = reads::check(state, state.resident(), revision, reads, *return_values)?;
@@ -50,12 +52,16 @@ pub fn run<S: State>(
         (false, Some(otherwise)) => otherwise,
         (false, None) => return Ok(Outcome::Conflict { revision, conflicts }.into()),
     };
+
+    // The writer cannot undo a write, so every reason to refuse the branch is checked first.
     let writes = quotas::writes_of(operations);
     if let Some(by) = state.resident().locks.reserver(context.priority, writes) {
         return Ok(Refusal::Locked { by }.into());
     }
-    let refused = check_leases(state.resident(), context, operations).err();
-    if let Some(refusal) = refused.or(check_results(state, operations)?) {
+    if let Err(refusal) = check_leases(state.resident(), context, operations) {
+        return Ok(refusal.into());
+    }
+    if let Some(refusal) = check_results(state, operations)? {
         return Ok(refusal.into());
     }
     if checks_quotas
@@ -63,16 +69,17 @@ pub fn run<S: State>(
     {
         return Ok(refusal.into());
     }
+
     let mut writer = Writer::begin(state).owned_by(context.owner);
     let mut results = SmallVec::<[_; 2]>::with_capacity(operations.len());
     for operation in operations {
         results.push(operate(&mut writer, context.shard, operation)?);
     }
-    let (time, caller): (Timestamp, Caller) = (context.time, context.caller);
-    let cause = || Cause::Transaction { caller };
-    let outcome = writer.finish(context.shard, cause, |revision| {
-        Outcome::encode_committed(revision, time, succeeded, &results)
-    });
+    let outcome = writer.finish(
+        context.shard,
+        || Cause::Transaction { caller: context.caller },
+        |revision| Outcome::encode_committed(revision, context.time, succeeded, &results),
+    );
     Ok(Effect::Done { outcome, called: None })
 }
 
@@ -88,7 +95,9 @@ pub fn check_revocable<S: State>(
     let mut count = 0;
     for operation in transact.operations() {
         let Operation::Revoke(lease) = *operation else { continue };
-        if leases.get(lease).is_none_or(|it| it.owner != tenant.owner) || !seen.insert(lease) {
+        // `check_leases` refuses a lease that is unknown or belongs to another owner.
+        let is_own = leases.get(lease).is_some_and(|held| held.owner == tenant.owner);
+        if !is_own || !seen.insert(lease) {
             continue;
         }
         for key in leases.keys(lease).map(Pattern::of_key) {
@@ -114,13 +123,13 @@ fn check_leases(
     context: &Context,
     operations: &[Operation],
 ) -> Result<(), Refusal> {
-    if operations
-        .iter()
-        .all(|it| matches!(it, Operation::Write(it) if it.expiry() == Expiry::Never))
-    {
+    // Most transactions use no lease.
+    if operations.iter().all(is_plain_write) {
         return Ok(());
     }
-    let (leases, Context { shard, owner, .. }) = (&resident.leases, *context);
+
+    let leases = &resident.leases;
+    let owner = context.owner;
     let mut revoked = BTreeSet::new();
     let mut granted = 0;
     let mut attached: BTreeMap<LeaseId, usize> = BTreeMap::new();
@@ -145,38 +154,65 @@ fn check_leases(
             },
         };
         let Some(lease) = named else { continue };
-        // A reshard moves a lease without changing its id, and a restore leaves it there.
-        let may_be_here = context.router.layout() != LayoutId::FIRST || leases.is_stored(lease);
-        if lease.shard().is_some_and(|of| of != shard) && !may_be_here {
-            return Err(Refusal::LeaseElsewhere { lease });
-        }
-        let image = leases.get(lease).filter(|it| !it.is_private && !revoked.contains(&lease));
-        let image = image.ok_or(Refusal::LeaseUnknown { lease })?;
-        if !owner.may_use(image.owner) && !is_injected(Bug::OwnerlessLease) {
-            return Err(Refusal::LeaseNotOwned { lease });
-        }
+        check_usable(leases, context, lease, &revoked)?;
         if matches!(operation, Operation::Revoke(_)) {
             revoked.insert(lease);
         }
     }
+
     check_grants(resident, owner, granted)?;
+    // A revocation deletes keys, so it adds to the change log like a write.
     if !owner.is_admin() && !revoked.is_empty() {
-        resident.change_log.check_rate(owner, context.time).map_or(Ok(()), Err)?;
+        if let Some(refusal) = resident.change_log.check_rate(owner, context.time) {
+            return Err(refusal);
+        }
         check_revoked(leases, &revoked, operations)?;
     }
-    let full =
-        attached.into_iter().find(|(lease, more)| !leases.has_capacity_for_keys(*lease, *more));
-    full.map_or(Ok(()), |(lease, _)| Err(Refusal::LeaseFull { lease }))
+    for (lease, more) in attached {
+        if !leases.has_capacity_for_keys(lease, more) {
+            return Err(Refusal::LeaseFull { lease });
+        }
+    }
+    Ok(())
+}
+
+fn is_plain_write(operation: &Operation) -> bool {
+    matches!(operation, Operation::Write(write) if write.expiry() == Expiry::Never)
+}
+
+/// Checks that an operation may name a lease, after earlier ones have revoked those in `revoked`.
+fn check_usable(
+    leases: &Leases,
+    context: &Context,
+    lease: LeaseId,
+    revoked: &BTreeSet<LeaseId>,
+) -> Result<(), Refusal> {
+    // A reshard moves a lease without changing its id, and a restore leaves it there.
+    let may_be_here = context.router.layout() != LayoutId::FIRST || leases.is_stored(lease);
+    if lease.shard().is_some_and(|home| home != context.shard) && !may_be_here {
+        return Err(Refusal::LeaseElsewhere { lease });
+    }
+    let held = match leases.get(lease) {
+        Some(held) if !held.is_private && !revoked.contains(&lease) => held,
+        _ => return Err(Refusal::LeaseUnknown { lease }),
+    };
+    if !context.owner.may_use(held.owner) && !is_injected(Bug::OwnerlessLease) {
+        return Err(Refusal::LeaseNotOwned { lease });
+    }
+    Ok(())
 }
 
 /// Checks that `owner` can be granted `more` leases in addition to those reserved for prepared
 /// transactions.
 pub fn check_grants(resident: &Resident, owner: Owner, more: usize) -> Result<(), Refusal> {
+    if more == 0 {
+        return Ok(());
+    }
     let held = resident.leases.held();
     let reserved = resident.locks.leases();
-    let own = || held.held(owner) + reserved.held(owner) + more;
+    let own = held.held(owner) + reserved.held(owner) + more;
     let total = held.total() + reserved.total() + more;
-    if more == 0 || is_within_share(owner, own(), total, LEASES_MAX) {
+    if is_within_share(owner, own, total, LEASES_MAX) {
         Ok(())
     } else if owner.is_admin() {
         Err(Refusal::TooManyLeases)
@@ -193,15 +229,18 @@ fn check_revoked(
     revoked: &BTreeSet<LeaseId>,
     operations: &[Operation],
 ) -> Result<(), Refusal> {
-    let keys = revoked.iter().flat_map(|lease| leases.keys(*lease)).take(LEASE_KEYS_MAX + 1);
-    let sizes: Vec<usize> = keys.map(|key| key.as_bytes().len()).collect();
+    let mut count = 0;
+    let mut bytes = 0;
+    for key in revoked.iter().flat_map(|lease| leases.keys(*lease)).take(LEASE_KEYS_MAX + 1) {
+        count += 1;
+        bytes += key.as_bytes().len() + CHANGE_OVERHEAD_BYTES;
+    }
     // Count each written key twice: it may be attached to a revoked lease, in which case it is also
     // deleted.
-    let written =
-        quotas::writes_of(operations).flat_map(|it| [it.bytes(), it.key().as_bytes().len()]);
-    let bytes: usize =
-        written.chain(sizes.iter().copied()).map(|it| it + CHANGE_OVERHEAD_BYTES).sum();
-    let fits = sizes.len() <= LEASE_KEYS_MAX && bytes <= CHANGE_SET_BYTES_MAX;
+    for write in quotas::writes_of(operations) {
+        bytes += write.bytes() + write.key().as_bytes().len() + 2 * CHANGE_OVERHEAD_BYTES;
+    }
+    let fits = count <= LEASE_KEYS_MAX && bytes <= CHANGE_SET_BYTES_MAX;
     if fits { Ok(()) } else { Err(Refusal::RevokesTooMany) }
 }
 
@@ -210,6 +249,7 @@ fn check_results(view: &impl View, operations: &[Operation]) -> Result<Option<Re
     if !operations.iter().any(|operation| matches!(operation, Operation::Get(_))) {
         return Ok(None);
     }
+    // A get sees the transaction's earlier writes.
     let mut written: BTreeMap<&Key, usize> = BTreeMap::new();
     let mut bytes = 0;
     for operation in operations {

@@ -104,6 +104,7 @@ impl<'a, S: State> Writer<'a, S> {
                 change_log.record(&set, self.owner, now);
                 self.state.log_changes(set);
             }
+            // The change set is too large to keep, and the log must have no gap.
             None => change_log.begin_after(revision, now),
         }
     }
@@ -122,10 +123,10 @@ impl<'a, S: State> Writer<'a, S> {
         }
         Ok(match (write, self.state.get_for_write(key)?) {
             (WriteOp::Set { value, expiry, .. }, before) => {
-                self.set(key, value.clone(), before, *expiry, true)
+                self.set(key, value.clone(), before, *expiry, ValueChange::Replaced)
             }
             (WriteOp::Expire { expiry, .. }, Some(before)) => {
-                self.set(key, before.value.clone(), Some(before), *expiry, false)
+                self.set(key, before.value.clone(), Some(before), *expiry, ValueChange::Kept)
             }
             (WriteOp::Delete { .. }, Some(before)) => self.remove(key, &before),
             (WriteOp::Expire { .. } | WriteOp::Delete { .. }, None) => Version::ABSENT,
@@ -144,9 +145,14 @@ impl<'a, S: State> Writer<'a, S> {
             WriteOp::Delete { .. } if before.is_some() => None,
             WriteOp::Delete { .. } | WriteOp::Expire { .. } => return Ok(Version::ABSENT),
         };
-        let [old, new] = [&before, &after].map(|it| it.as_ref().map(|record| &record.value));
+
+        let old = before.as_ref().map(|record| &record.value);
+        let new = after.as_ref().map(|record| &record.value);
         Internal::derive(self.state, key, (old, new), self.revision)?;
-        self.digest.number(5).bytes(key.as_bytes()).bytes(new.map_or(&[], Value::as_bytes));
+        self.digest
+            .number(tag::INTERNAL)
+            .bytes(key.as_bytes())
+            .bytes(new.map_or(&[], Value::as_bytes));
         let version = Record::version_of(after.as_ref().or(before.as_ref()));
         if let Some(changes) = &mut self.changes {
             changes.add(key, before, after.as_ref().map(Image::from));
@@ -159,20 +165,21 @@ impl<'a, S: State> Writer<'a, S> {
         Ok(version)
     }
 
-    /// Writes `value`. `is_new` is false if the key keeps its existing value.
+    /// Writes `value`, and returns the new version.
     fn set(
         &mut self,
         key: &Key,
         value: Value,
         before: Option<Record>,
         expiry: Expiry,
-        is_new: bool,
+        change: ValueChange,
     ) -> Version {
         let held = before.as_ref().map_or(LeaseId::NONE, |record| record.lease);
         let lease = self.attach(key, held, expiry);
         let record = Record::written(before.as_ref(), value, self.revision, lease);
         let version = record.version;
-        self.digest.number(1).bytes(key.as_bytes()).bytes(record.value.as_bytes());
+
+        self.digest.number(tag::SET).bytes(key.as_bytes()).bytes(record.value.as_bytes());
         self.digest.number(version.get()).number(lease.get());
         let value_before = before.as_ref().map(|before| &before.value);
         self.state.resident_mut().quotas.record(key, value_before, Some(&record.value));
@@ -181,20 +188,20 @@ impl<'a, S: State> Writer<'a, S> {
             self.state.resident_mut().tombstones.raise(key);
         }
         if let Some(changes) = &mut self.changes {
-            let after = Image::from(&record);
-            changes.add(
-                key,
-                before,
-                Some(Image { value: after.value.filter(|_| is_new), ..after }),
-            );
+            let mut after = Image::from(&record);
+            if change == ValueChange::Kept {
+                after.value = None;
+            }
+            changes.add(key, before, Some(after));
         }
+
         self.state.set(key, record);
         self.changed = true;
         version
     }
 
     fn remove(&mut self, key: &Key, before: &Record) -> Version {
-        self.digest.number(0).bytes(key.as_bytes());
+        self.digest.number(tag::DELETE).bytes(key.as_bytes());
         if let Some(changes) = &mut self.changes {
             changes.add(key, Some(before.clone()), None);
         }
@@ -233,7 +240,7 @@ impl<'a, S: State> Writer<'a, S> {
             Holder::Client(None) => (self.header.last_lease, false),
             Holder::Client(Some(shard)) => (self.header.last_lease.on(shard), false),
         };
-        self.digest.number(2).number(lease.get()).number(ttl_ms);
+        self.digest.number(tag::GRANT).number(lease.get()).number(ttl_ms);
         let due = self.now.after(ttl_ms);
         let image = LeaseImage { lease, ttl_ms, due, is_private, owner: self.owner, anchor };
         self.state.resident_mut().leases.grant(image);
@@ -242,13 +249,13 @@ impl<'a, S: State> Writer<'a, S> {
 
     /// Renews a lease for its full TTL and returns its new expiry time.
     pub fn keep_alive(&mut self, lease: LeaseId) -> Timestamp {
-        self.digest.number(3).number(lease.get());
+        self.digest.number(tag::KEEP_ALIVE).number(lease.get());
         self.state.resident_mut().leases.keep_alive(lease, self.now)
     }
 
     /// Removes a lease and deletes its keys. Returns the number of keys deleted.
     pub fn end_lease(&mut self, lease: LeaseId) -> Result<u64, HostError> {
-        self.digest.number(4).number(lease.get());
+        self.digest.number(tag::END_LEASE).number(lease.get());
         let keys = self.state.resident_mut().leases.end(lease);
         for key in &keys {
             let before = self.state.get(key)?.expect("every key attached to a lease exists");
@@ -256,6 +263,24 @@ impl<'a, S: State> Writer<'a, S> {
         }
         Ok(keys.len() as u64)
     }
+}
+
+/// The number that precedes each kind of change in the digest. Replicas must agree on these.
+mod tag {
+    pub const DELETE: u64 = 0;
+    pub const SET: u64 = 1;
+    pub const GRANT: u64 = 2;
+    pub const KEEP_ALIVE: u64 = 3;
+    pub const END_LEASE: u64 = 4;
+    pub const INTERNAL: u64 = 5;
+}
+
+/// What a write does to a key's value.
+#[derive(Clone, Copy, PartialEq)]
+enum ValueChange {
+    Replaced,
+    /// Only the expiry changes, so the change log omits the value.
+    Kept,
 }
 
 /// The holder of a lease.
@@ -279,7 +304,7 @@ pub fn operate<S: State>(
         }
         Operation::Write(write) => OperationResult::Written { version: writer.write(write)? },
         Operation::Grant { ttl_ms, anchor } => {
-            let shard = Some(shard).filter(|_| !is_injected(Bug::NamelessLease));
+            let shard = if is_injected(Bug::NamelessLease) { None } else { Some(shard) };
             let lease = writer.grant(*ttl_ms, Holder::Client(shard), *anchor);
             OperationResult::Granted { lease }
         }

@@ -67,13 +67,16 @@ impl CrossShardCall {
         time: Timestamp,
     ) -> Result<CallResult, HostError> {
         let Self { call, resolved, header, .. } = self;
-        let timer = self.timer.as_ref().map(|it| &it.1);
+        let timer = self.timer.as_deref().map(|(_, timer)| timer);
+        // A timer's arguments were encoded for the parameters that its function had then.
         if let Some(then) = timer.and_then(|timer| timer.parameters)
             && let Some(manifest) = functions.manifest(view, &resolved.component)?
-            && manifest.function(&call.function).is_some_and(|it| it.parameters_hash() != then)
+            && let Some(function) = manifest.function(&call.function)
+            && function.parameters_hash() != then
         {
             return Ok(CallResult::refused(Refusal::ParametersChanged));
         }
+
         let input = CallInput {
             component: resolved.component,
             function: &call.function,
@@ -110,9 +113,12 @@ impl CrossShardCall {
             writes: result.writes.len() as u32,
             micros: run.micros,
         };
+
         let writes = result.writes.into_iter().chain(self.timer_write(run));
         let transact = Transact { reads: call.reads.clone(), ..Transact::writes(writes) };
         let mut split = Split::unlimited(router, &transact)?;
+
+        // Each shard validates what the function read from it.
         for (key, revision) in &run.footprint.keys {
             split.part(router.shard(key.as_bytes()), &transact).keys.push((key.clone(), *revision));
         }
@@ -122,6 +128,7 @@ impl CrossShardCall {
                 split.part(shard, &transact).ranges.push((range.clone(), digest));
             }
         }
+
         let after = run.footprint.after.clone();
         let requester = requester.clone();
         Ok(Member { requester, split, run: Some(ran.into()), after, time: run.time })
@@ -137,7 +144,9 @@ impl CrossShardCall {
             CallEnd::Refused(refusal) => Err(refusal.clone()),
             end => Ok(CallEndKind::of(end)?),
         };
-        let next = timer.clone().after_run(LastRun { time: run.time, ended });
-        Some(next.map_or_else(|| WriteOp::Delete { key: key.clone() }, |it| it.to_write()))
+        match timer.clone().after_run(LastRun { time: run.time, ended }) {
+            Some(next) => Some(next.to_write()),
+            None => Some(WriteOp::Delete { key: key.clone() }),
+        }
     }
 }

@@ -91,13 +91,21 @@ pub struct Coordinator {
     participants: BTreeSet<ShardId>,
     /// The shards that may hold locks of this attempt, and have not been sent a finish.
     holders: BTreeSet<ShardId>,
-    /// Each shard's prepare id and its remaining votes, or the reply to the members that need it.
-    votes: BTreeMap<ShardId, Result<(u64, std::vec::IntoIter<PartVote>), CoordinatorReply>>,
+    votes: BTreeMap<ShardId, ShardVotes>,
     /// The highest timestamp among the members and the votes.
     time: Timestamp,
     phase: Phase,
     /// Shards that have not yet applied the commit.
     unfinished: BTreeSet<ShardId>,
+}
+
+/// A shard's response to its prepare.
+#[derive(Clone, Debug)]
+enum ShardVotes {
+    /// The shard has prepared. `remaining` has the votes on the members that are not counted yet.
+    Cast { prepare_id: u64, remaining: std::vec::IntoIter<PartVote> },
+    /// The shard did not vote. Every member that needs it gets this reply.
+    Failed(CoordinatorReply),
 }
 
 #[derive(Clone, Debug)]
@@ -138,48 +146,58 @@ impl Coordinator {
     /// Returns the actions that start the attempt.
     pub fn begin(&self) -> Vec<Action> {
         let Self { txn, owner, priority, .. } = *self;
-        let prepare = |shard: &ShardId| {
-            let parts = self.members.iter().zip(0..).filter_map(|(it, member)| {
-                let part = it.split.parts.get(shard)?.clone();
-                let function = it.run.as_ref().map(|run| (run.component, run.function.clone()));
-                Some(Part { member, caller: it.requester.caller, function, ..part })
-            });
-            Action::Prepare(*shard, Prepare { txn, owner, priority, parts: parts.collect() })
-        };
-        self.participants.iter().map(prepare).collect()
+        let mut actions = Vec::with_capacity(self.participants.len());
+        for &shard in &self.participants {
+            let parts = self.parts_on(shard);
+            actions.push(Action::Prepare(shard, Prepare { txn, owner, priority, parts }));
+        }
+        actions
+    }
+
+    /// Returns the members' parts on one shard, in the order of the group.
+    fn parts_on(&self, shard: ShardId) -> Vec<Part> {
+        let mut parts = vec![];
+        for (member, position) in self.members.iter().zip(0..) {
+            let Some(part) = member.split.parts.get(&shard) else { continue };
+            let caller = member.requester.caller;
+            let function = member.run.as_ref().map(|run| (run.component, run.function.clone()));
+            parts.push(Part { member: position, caller, function, ..part.clone() });
+        }
+        parts
     }
 
     /// Takes an event and returns the next actions.
     pub fn step(&mut self, event: Event) -> Vec<Action> {
-        let (shard, vote) = match event {
+        match event {
             Event::Voted(shard, outcome, time) => {
                 self.time = self.time.max(time);
-                match decode(&outcome) {
-                    Ok(Outcome::Prepared(it)) => (shard, Ok((it.prepare_id, it.parts.into_iter()))),
-                    Ok(Outcome::Refused(Refusal::AttemptOver)) => {
-                        (shard, Err(CoordinatorReply::Retry))
-                    }
-                    _ => (shard, Err(CoordinatorReply::Outcome(outcome))),
-                }
+                self.responded(shard, ShardVotes::decode(outcome))
             }
-            Event::Unresponsive(shard) => (shard, Err(CoordinatorReply::Unresponsive(shard))),
-            Event::Decided(outcome) => return self.decided(outcome),
+            Event::Unresponsive(shard) => {
+                self.responded(shard, ShardVotes::Failed(CoordinatorReply::Unresponsive(shard)))
+            }
+            Event::Decided(outcome) => self.decided(outcome),
             Event::Finished(shard) => {
                 let was_last = self.unfinished.remove(&shard) && self.unfinished.is_empty();
-                return if was_last { vec![Action::Forget] } else { vec![] };
+                if was_last { vec![Action::Forget] } else { vec![] }
             }
-        };
+        }
+    }
+
+    /// Records a shard's response to its prepare, and counts the votes if it was the last.
+    fn responded(&mut self, shard: ShardId, votes: ShardVotes) -> Vec<Action> {
         // A late vote is not counted. If the shard that sent it holds locks, its leader will
         // eventually ask for the decision.
         if !matches!(self.phase, Phase::Preparing) {
             return vec![];
         }
-        self.votes.insert(shard, vote);
+        self.votes.insert(shard, votes);
         if self.votes.len() < self.participants.len() { vec![] } else { self.count() }
     }
 
     /// Tallies the votes, and proposes a decision if any member can commit.
     fn count(&mut self) -> Vec<Action> {
+        // For each member, either its branch or its rejection is set.
         let mut branches: Vec<Option<Branch>> = vec![];
         let mut rejections = vec![];
         let mut replies = vec![];
@@ -190,6 +208,7 @@ impl Coordinator {
             let is_orphaned = member.after.iter().any(|at| branches[usize::from(*at)].is_none());
             bytes += verdict.as_ref().map_or(0, encoded_len);
             let must_retry = match verdict {
+                // The decision must fit in a log entry.
                 Ok(_) if !replies.is_empty() && bytes > GROUP_BYTES_MAX => true,
                 Ok(_) => is_orphaned && !is_injected(Bug::IgnoreDependencies),
                 // A refusal is final, so it must not depend on uncommitted writes.
@@ -199,20 +218,36 @@ impl Coordinator {
             if must_retry {
                 verdict = Err(CoordinatorReply::Retry);
             }
-            branches.push(verdict.as_ref().ok().map(|(branch, _)| *branch));
-            rejections.push(verdict.as_ref().err().cloned());
-            if let Ok((_, reply)) = verdict {
-                shards.extend(member.split.shards());
-                replies.push((member.requester, reply));
+
+            match verdict {
+                Ok((branch, reply)) => {
+                    branches.push(Some(branch));
+                    rejections.push(None);
+                    shards.extend(member.split.shards());
+                    replies.push((member.requester, reply));
+                }
+                Err(rejection) => {
+                    branches.push(None);
+                    rejections.push(Some(rejection));
+                }
             }
         }
+
+        // No decision is logged for this abort: an attempt without a decision cannot commit.
         if replies.is_empty() {
             self.phase = Phase::Over;
             return self.finish(rejections.into_iter().flatten().collect(), &Decision::Abort);
         }
+
+        // The decision itself commits the parts on the coordinator's shard.
         shards.remove(&self.txn.coordinator);
-        let prepare_id = |shard| Some((shard, self.votes[&shard].as_ref().ok()?.0));
-        let prepare_ids = shards.into_iter().filter_map(prepare_id).collect();
+        let prepare_ids = shards
+            .into_iter()
+            .filter_map(|shard| match self.votes[&shard] {
+                ShardVotes::Cast { prepare_id, .. } => Some((shard, prepare_id)),
+                ShardVotes::Failed(_) => None,
+            })
+            .collect();
         self.phase = Phase::Deciding(rejections);
         let decision = Decision::Commit { branches, prepare_ids, time: self.time };
         vec![Action::Decide(Decide { txn: self.txn, decision, replies })]
@@ -220,45 +255,71 @@ impl Coordinator {
 
     /// Takes the votes on the next member, and returns how it commits or why it does not.
     fn verdict(&mut self, member: &Member) -> Result<(Branch, CommitReply), CoordinatorReply> {
-        let mut retry = self.votes[&self.txn.coordinator].as_ref().err().cloned();
+        // Every member needs the coordinator's shard for the decision, even without a part on it.
+        let mut retry = match &self.votes[&self.txn.coordinator] {
+            ShardVotes::Cast { .. } => None,
+            ShardVotes::Failed(reply) => Some(reply.clone()),
+        };
         let mut refused = None;
         let mut conflicts = Conflicts::default();
         let mut conflict_at = None;
         let mut results = BTreeMap::new();
         let mut branch = Branch::Then;
+        // Take all of the member's votes, even after a no, so that the next member gets its own.
         for shard in member.split.shards() {
-            let votes = self.votes.get_mut(&shard).expect("every participant has responded");
-            match votes.as_mut().map(|(_, votes)| votes.next().unwrap_or(PartVote::Deferred)) {
-                Err(reply) => retry = Some(reply.clone()),
-                Ok(PartVote::Locked(by, key)) => {
+            let vote = match self.votes.get_mut(&shard).expect("every participant has responded") {
+                ShardVotes::Cast { remaining, .. } => {
+                    remaining.next().unwrap_or(PartVote::Deferred)
+                }
+                ShardVotes::Failed(reply) => {
+                    retry = Some(reply.clone());
+                    continue;
+                }
+            };
+            match vote {
+                PartVote::Locked(by, key) => {
                     retry = retry.or(Some(CoordinatorReply::Locked(by, key)))
                 }
-                Ok(PartVote::Stale) => retry = retry.or(Some(CoordinatorReply::Stale)),
-                Ok(PartVote::Deferred) => retry = retry.or(Some(CoordinatorReply::Retry)),
-                Ok(PartVote::Refused(refusal)) => refused = Some(refusal),
-                Ok(PartVote::Conflict { revision, conflicts: found }) => {
+                PartVote::Stale => retry = retry.or(Some(CoordinatorReply::Stale)),
+                PartVote::Deferred => retry = retry.or(Some(CoordinatorReply::Retry)),
+                PartVote::Refused(refusal) => refused = Some(refusal),
+                PartVote::Conflict { revision, conflicts: found } => {
                     conflict_at.get_or_insert(revision);
-                    found.into_iter().for_each(|conflict| conflicts.add(conflict));
+                    for conflict in found {
+                        conflicts.add(conflict);
+                    }
                 }
-                Ok(PartVote::Yes { reads_hold, then, otherwise }) => {
-                    branch = if reads_hold { branch } else { Branch::Otherwise };
+                PartVote::Yes { reads_hold, then, otherwise } => {
+                    if !reads_hold {
+                        branch = Branch::Otherwise;
+                    }
                     results.insert(shard, (then, otherwise));
                 }
             }
         }
-        let reply = |outcome| CoordinatorReply::Outcome(encode(&outcome));
-        let conflicts = conflicts.into_found();
-        let conflict = conflict_at.map(|revision| Outcome::Conflict { revision, conflicts });
-        if let Some(rejected) = retry.or(conflict.or(refused.map(Outcome::Refused)).map(reply)) {
-            return Err(rejected);
+
+        // A conflict or a refusal is final, so it is reported only if every shard gave its verdict.
+        if let Some(reply) = retry {
+            return Err(reply);
         }
+        if let Some(revision) = conflict_at {
+            let conflicts = conflicts.into_found();
+            return Err(reply_with(&Outcome::Conflict { revision, conflicts }));
+        }
+        if let Some(refusal) = refused {
+            return Err(reply_with(&Outcome::Refused(refusal)));
+        }
+
         if let Some(run) = &member.run {
             return Ok((branch, CommitReply::Function(run.clone())));
         }
-        let results = member.split.results(branch, results);
-        Ok((branch, CommitReply::Results(results.map_err(|it| reply(Outcome::Refused(it)))?)))
+        match member.split.results(branch, results) {
+            Ok(results) => Ok((branch, CommitReply::Results(results))),
+            Err(refusal) => Err(reply_with(&Outcome::Refused(refusal))),
+        }
     }
 
+    /// Takes the outcome of the decision, or `None` if it is unknown.
     fn decided(&mut self, outcome: Option<Bytes>) -> Vec<Action> {
         let Phase::Deciding(mut replies) = mem::replace(&mut self.phase, Phase::Over) else {
             return vec![];
@@ -274,11 +335,14 @@ impl Coordinator {
             Some(Outcome::Refused(Refusal::AttemptOver)) => Some(Decision::Abort),
             _ => None,
         };
+
+        // These are the members that were in the decision and got no outcome from it.
         let is_aborted = decision == Some(Decision::Abort);
         let rest = if is_aborted { CoordinatorReply::Aborted } else { CoordinatorReply::Unknown };
-        let replies = replies.into_iter().map(|it| it.unwrap_or(rest.clone())).collect();
+        let replies = replies.into_iter().map(|reply| reply.unwrap_or(rest.clone())).collect();
         match decision {
             Some(decision) => self.finish(replies, &decision),
+            // The shards that hold locks will ask the coordinator's shard for the decision.
             None => vec![Action::Reply(replies)],
         }
     }
@@ -294,8 +358,26 @@ impl Coordinator {
         if self.unfinished.is_empty() && *decision != Decision::Abort {
             actions.push(Action::Forget);
         }
-        let abort = |shard: &ShardId| Action::Finish(*shard, Finish::abort(self.txn));
-        actions.extend(self.holders.iter().map(abort));
+        for &shard in &self.holders {
+            actions.push(Action::Finish(shard, Finish::abort(self.txn)));
+        }
         actions
     }
+}
+
+impl ShardVotes {
+    /// Decodes the outcome of a prepare.
+    fn decode(outcome: Bytes) -> Self {
+        match decode(&outcome) {
+            Ok(Outcome::Prepared(vote)) => {
+                Self::Cast { prepare_id: vote.prepare_id, remaining: vote.parts.into_iter() }
+            }
+            Ok(Outcome::Refused(Refusal::AttemptOver)) => Self::Failed(CoordinatorReply::Retry),
+            _ => Self::Failed(CoordinatorReply::Outcome(outcome)),
+        }
+    }
+}
+
+fn reply_with(outcome: &Outcome) -> CoordinatorReply {
+    CoordinatorReply::Outcome(encode(outcome))
 }

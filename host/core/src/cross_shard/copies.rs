@@ -13,6 +13,7 @@ use crate::transaction::{Operation, WriteOp};
 /// Returns the writes to append to the shards' parts of `operations`. If a key is written more than
 /// once, even in different copies, the last write reaches all of them.
 pub fn other_copies(router: &ShardRouter, operations: &[Operation]) -> Vec<(ShardId, WriteOp)> {
+    // The copy on shard 0 stands for all copies of a key.
     let mut last = BTreeMap::new();
     for operation in operations {
         if let Operation::Write(write) = operation
@@ -22,6 +23,7 @@ pub fn other_copies(router: &ShardRouter, operations: &[Operation]) -> Vec<(Shar
             last.insert(copy_on(write.key(), ShardId::new(0)), (own, write));
         }
     }
+
     let mut copies = vec![];
     for (own, write) in last.into_values() {
         for shard in router.all().filter(|shard| *shard != own) {

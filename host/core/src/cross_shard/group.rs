@@ -74,25 +74,29 @@ impl Group {
         if !self.members.is_empty() && (is_full || self.has_request(&member.requester)) {
             return None;
         }
-        let transacts = || member.split.parts.values().map(|part| &part.transact);
-        let is_overwritten = |read: &Read| match read {
-            Read::Key { key, .. } => self.writes.contains_key(key),
-            Read::Range { range, .. } => self.writes_in(range).next().is_some(),
-        };
-        let operations = || transacts().flat_map(|transact| transact.operations());
-        let writers = operations().filter_map(|it| Some(self.writes.get(it.key()?)?.member));
-        member.after.extend(writers);
+
+        for operation in member.split.operations() {
+            if let Some(earlier) = operation.key().and_then(|key| self.writes.get(key)) {
+                member.after.insert(earlier.member);
+            }
+        }
         // The branch of a client's transaction, and therefore its effect, is not known yet.
-        let is_unknown =
-            |at: &u16| member.run.is_none() || self.members[usize::from(*at)].run.is_none();
-        if member.after.iter().any(is_unknown)
-            || transacts().flat_map(|it| &it.reads).any(is_overwritten)
-        {
+        for &earlier in &member.after {
+            if member.run.is_none() || self.members[usize::from(earlier)].run.is_none() {
+                return None;
+            }
+        }
+        // Shards check conditions against the state before the group.
+        let mut conditions = member.split.parts.values().flat_map(|part| &part.transact.reads);
+        if conditions.any(|read| self.overwrites(read)) {
             return None;
         }
+
         let position = self.members.len() as u16;
-        for operation in operations().filter(|_| !is_injected(Bug::NoOverlay)) {
-            if let Operation::Write(write) = operation {
+        for operation in member.split.operations() {
+            if let Operation::Write(write) = operation
+                && !is_injected(Bug::NoOverlay)
+            {
                 self.writes.entry(write.key().clone()).or_default().add(position, write);
             }
         }
@@ -101,9 +105,17 @@ impl Group {
         Some(position)
     }
 
+    /// True if a member writes a key that `read` covers.
+    fn overwrites(&self, read: &Read) -> bool {
+        match read {
+            Read::Key { key, .. } => self.writes.contains_key(key),
+            Read::Range { range, .. } => self.writes_in(range).next().is_some(),
+        }
+    }
+
     /// True if a member is an attempt of this request.
     pub fn has_request(&self, requester: &Requester) -> bool {
-        self.members.iter().any(|it| it.requester.is_same(requester))
+        self.members.iter().any(|member| member.requester.is_same(requester))
     }
 
     /// True if a member writes `key`.
@@ -129,7 +141,7 @@ impl PendingWrite {
 
     /// Returns the record after the writes. Revisions that are not assigned yet are 0.
     pub(super) fn over(&self, stored: Option<&Record>) -> Option<Record> {
-        let before = stored.filter(|_| !self.was_deleted);
+        let before = if self.was_deleted { None } else { stored };
         let version = Version::new(Record::version_of(before).get() + self.count);
         let record = Record::written(before, self.value.clone()?, Revision::new(0), LeaseId::NONE);
         Some(Record { version, ..record })

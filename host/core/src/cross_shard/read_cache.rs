@@ -60,25 +60,27 @@ impl Fetch {
         let at = (header.revision, header.clock);
         let mut fetched = Fetched { at, records: vec![], is_truncated: false };
         let mut total = 0;
-        let mut add = |key: Key, record: Option<Record>, limit: usize| {
-            total += size(&key, record.as_ref());
-            fetched.records.push((key, record));
-            fetched.is_truncated = total > limit.min(SCAN_PAGE_BYTES);
-            !fetched.is_truncated
-        };
         match self {
             Fetch::Keys(keys) => {
                 for key in keys {
-                    if !add(key.clone(), view.get(key)?, usize::MAX) {
+                    let record = view.get(key)?;
+                    total += size(key, record.as_ref());
+                    fetched.records.push((key.clone(), record));
+                    if total > SCAN_PAGE_BYTES {
+                        fetched.is_truncated = true;
                         break;
                     }
                 }
             }
             Fetch::Page { range, reverse, bytes } => {
-                view.scan(range, *reverse, &mut |key, it| {
+                let limit = (*bytes as usize).min(SCAN_PAGE_BYTES);
+                view.scan(range, *reverse, &mut |key, record| {
                     let key = Key::new(key).expect("stored keys are within the limit");
-                    add(key, Some(it), *bytes as usize)
-                })?
+                    total += size(&key, Some(&record));
+                    fetched.records.push((key, Some(record)));
+                    fetched.is_truncated = total > limit;
+                    !fetched.is_truncated
+                })?;
             }
         }
         Ok(fetched)
@@ -88,20 +90,30 @@ impl Fetch {
 impl ReadCache {
     /// Creates an empty cache.
     pub fn new(router: ShardRouter) -> Self {
-        let (records, complete, first) = Default::default();
-        Self { router, records, complete, first, bytes: 0 }
+        Self {
+            router,
+            records: BTreeMap::new(),
+            complete: RangeSet::default(),
+            first: BTreeMap::new(),
+            bytes: 0,
+        }
     }
 
     /// Adds the records of the keys that are not cached yet.
     pub fn insert(&mut self, shard: ShardId, fetched: Fetched) {
-        let first = *self.first.entry(shard).or_insert(fetched.at);
+        let (first_revision, first_time) = *self.first.entry(shard).or_insert(fetched.at);
+        let (_, fetch_time) = fetched.at;
         for (key, record) in fetched.records {
-            if !self.has(&key) {
-                self.bytes += size(&key, record.as_ref());
-                let is_old = record.as_ref().is_some_and(|it| it.mod_revision <= first.0);
-                let time = if is_old { first.1 } else { fetched.at.1 };
-                self.records.insert(key, record.map(|record| (record, time)));
+            if self.has(&key) {
+                continue;
             }
+            self.bytes += size(&key, record.as_ref());
+            // Use the earliest known bound, because a later one can make a function run again.
+            let cached = record.map(|record| {
+                let is_old = record.mod_revision <= first_revision;
+                (record, if is_old { first_time } else { fetch_time })
+            });
+            self.records.insert(key, cached);
         }
     }
 
@@ -138,10 +150,15 @@ impl ReadCache {
         };
         let shards = self.router.range_shards(&part);
         let bytes = bytes.min(SCAN_PAGE_BYTES / shards.len()) as u32;
-        let page = |shard| (shard, Fetch::Page { range: part.clone(), reverse, bytes });
-        let pages = self.fetch(source, shards.into_iter().map(page).collect())?;
+        let page = Fetch::Page { range: part.clone(), reverse, bytes };
+        let fetches = shards.into_iter().map(|shard| (shard, page.clone())).collect();
+        let pages = self.fetch(source, fetches)?;
+
+        // The part is complete only as far as every shard's page reaches.
         for (_, page) in &pages {
-            if let Some((last, _)) = page.records.last().filter(|_| page.is_truncated) {
+            if page.is_truncated
+                && let Some((last, _)) = page.records.last()
+            {
                 part = part.up_to(last, reverse);
             }
         }
@@ -179,5 +196,7 @@ impl ReadCache {
 }
 
 fn size(key: &Key, record: Option<&Record>) -> usize {
-    key.as_bytes().len() + record.map_or(0, |it| it.value.as_bytes().len()) + CHANGE_OVERHEAD_BYTES
+    key.as_bytes().len()
+        + record.map_or(0, |record| record.value.as_bytes().len())
+        + CHANGE_OVERHEAD_BYTES
 }

@@ -41,34 +41,26 @@ impl Split {
             }
             split.part(shard, transact).transact.reads.push(read.clone());
         }
-        let home = |operation: &Operation| {
-            operation
-                .key()
-                .map(|key| router.shard(key.as_bytes()))
-                .ok_or(Refusal::LeaseAcrossShards)
-        };
+
         for operation in &transact.then {
-            let shard = home(operation)?;
+            let shard = shard_of(router, operation)?;
             split.part(shard, transact).transact.then.push(operation.clone());
             split.then.push(shard);
         }
         for operation in transact.otherwise.iter().flatten() {
-            let shard = home(operation)?;
+            let shard = shard_of(router, operation)?;
             let part = split.part(shard, transact);
             part.transact.otherwise.get_or_insert_default().push(operation.clone());
             split.otherwise.push(shard);
         }
+
         // These come last in each part, because their results are not returned.
         for (shard, write) in other_copies(router, &transact.then) {
             split.part(shard, transact).transact.then.push(write.into());
         }
         for (shard, write) in other_copies(router, Branch::Otherwise.of(transact)) {
-            split
-                .part(shard, transact)
-                .transact
-                .otherwise
-                .get_or_insert_default()
-                .push(write.into());
+            let part = split.part(shard, transact);
+            part.transact.otherwise.get_or_insert_default().push(write.into());
         }
         Ok(split)
     }
@@ -81,6 +73,11 @@ impl Split {
             let return_values = whole.return_values;
             Part::new(Caller::LOCAL, Transact { otherwise, return_values, ..Transact::default() })
         })
+    }
+
+    /// Returns the operations of both branches, shard by shard.
+    pub(super) fn operations(&self) -> impl Iterator<Item = &Operation> {
+        self.parts.values().flat_map(|part| part.transact.operations())
     }
 
     /// Returns the locks that the transaction needs on each shard.
@@ -112,4 +109,10 @@ impl Split {
     pub fn shards(&self) -> impl Iterator<Item = ShardId> {
         self.parts.keys().copied()
     }
+}
+
+/// Returns the shard of an operation's key. Only operations on leases have no key.
+fn shard_of(router: &ShardRouter, operation: &Operation) -> Result<ShardId, Refusal> {
+    let key = operation.key().ok_or(Refusal::LeaseAcrossShards)?;
+    Ok(router.shard(key.as_bytes()))
 }

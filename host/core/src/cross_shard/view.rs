@@ -40,8 +40,13 @@ pub struct Footprint {
 impl<'a> GroupView<'a> {
     /// Creates the view for the next member of `group`.
     pub fn new(source: &'a dyn Source, cache: &'a mut ReadCache, group: &'a Group) -> Self {
-        let (footprint, scanned) = Default::default();
-        Self { source, group, cache: RefCell::new(cache), footprint, scanned }
+        Self {
+            source,
+            group,
+            cache: RefCell::new(cache),
+            footprint: RefCell::default(),
+            scanned: RefCell::default(),
+        }
     }
 
     /// Returns everything that was read through the view.
@@ -67,16 +72,25 @@ impl<'a> GroupView<'a> {
             self.get(key)?;
         }
         for (range, digests) in &earlier.ranges {
-            let mut expected = 0..digests.values().map(|digest| digest.keys).sum::<u32>();
-            self.scan(range, false, &mut |_, _| expected.next().is_some())?;
+            // One key too many proves a change, and stopping bounds the cost of the scan.
+            let expected: u32 = digests.values().map(|digest| digest.keys).sum();
+            let mut found = 0;
+            self.scan(range, false, &mut |_, _| {
+                found += 1;
+                found <= expected
+            })?;
         }
         Ok(self.into_footprint())
     }
 
+    /// Returns a key's record after the group's writes, and adds what it depends on to the
+    /// footprint.
     fn observe(&self, key: &Key, cached: Option<&(Record, Timestamp)>) -> Option<Record> {
         let mut footprint = self.footprint.borrow_mut();
-        footprint.newest = footprint.newest.max(cached.map(|it| it.1).unwrap_or_default());
-        let stored = cached.map(|it| &it.0);
+        if let Some((_, committed)) = cached {
+            footprint.newest = footprint.newest.max(*committed);
+        }
+        let stored = cached.map(|(record, _)| record);
         let Some(pending) = self.group.writes.get(key) else { return stored.cloned() };
         footprint.after.insert(pending.member);
         pending.over(stored)
@@ -88,7 +102,8 @@ impl View for GroupView<'_> {
         let mut cache = self.cache.borrow_mut();
         cache.prefetch(self.source, [key])?;
         let cached = cache.records.get(key).and_then(Option::as_ref);
-        self.footprint.borrow_mut().keys.insert(key.clone(), cached.map(|it| it.0.mod_revision));
+        let revision = cached.map(|(record, _)| record.mod_revision);
+        self.footprint.borrow_mut().keys.insert(key.clone(), revision);
         Ok(self.observe(key, cached))
     }
 
@@ -107,16 +122,21 @@ impl View for GroupView<'_> {
         let mut bytes = READ_AHEAD_BYTES;
         while !rest.is_empty() {
             let part = cache.first_part(self.source, &rest, reverse, bytes)?;
+            // Add the keys that only the group has written, so that the loop below visits them.
             for key in self.group.writes_in(&part) {
                 cache.records.entry(key.clone()).or_default();
             }
+
             let mut all = cache.records.range::<[u8], _>(part.bounds());
             while let Some((key, cached)) = if reverse { all.next_back() } else { all.next() } {
-                if self.observe(key, cached.as_ref()).is_some_and(|it| !visit(key.as_bytes(), it)) {
+                let Some(record) = self.observe(key, cached.as_ref()) else { continue };
+                if !visit(key.as_bytes(), record) {
+                    // The function has not seen the keys after this one, so they may change.
                     self.scanned.borrow_mut().insert(&range.up_to(key, reverse));
                     return Ok(());
                 }
             }
+
             bytes = bytes.saturating_mul(2);
             if reverse {
                 rest.end = Some(part.start);
