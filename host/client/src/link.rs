@@ -71,9 +71,9 @@ pub struct Link {
 #[derive(Clone)]
 enum Attempt {
     Done(Response),
-    /// Retry the request, after a backoff if `pause` is true and immediately otherwise.
+    /// The request was not executed, and may be retried.
     Retry {
-        pause: bool,
+        when: RetryWhen,
         reason: Reason,
     },
     /// Retry after the delay that the node specified.
@@ -88,6 +88,15 @@ enum Attempt {
     /// The node refused the connection.
     Denied(String),
     Fail(Error),
+}
+
+/// When the next attempt starts.
+#[derive(Clone, Copy, PartialEq)]
+enum RetryWhen {
+    /// The response said where or how to send the request.
+    Now,
+    /// After a pause and a refresh of the map.
+    AfterBackoff,
 }
 
 /// The time limits of one attempt.
@@ -128,14 +137,13 @@ impl Reason {
     /// Returns whichever of this reason and `earlier` is more informative. An attempt interrupted
     /// by the deadline provides little information.
     fn or_earlier(self, earlier: Option<Reason>, deadline: Instant) -> Reason {
-        let is_better = |earlier: &Reason| {
-            if earlier.is_reported == self.is_reported {
-                Instant::now() >= deadline
-            } else {
-                earlier.is_reported
-            }
+        let Some(earlier) = earlier else { return self };
+        let is_earlier_better = if earlier.is_reported == self.is_reported {
+            Instant::now() >= deadline
+        } else {
+            earlier.is_reported
         };
-        earlier.filter(is_better).unwrap_or(self)
+        if is_earlier_better { earlier } else { self }
     }
 }
 
@@ -154,17 +162,15 @@ impl Link {
         timeout: Duration,
         attempt: Duration,
     ) -> Self {
-        let table = Mutex::new(RoutingTable::new(nodes));
-        let (batches, leader_lookup, time, layouts, layout_lookup, is_closed) = Default::default();
         Self {
             transport,
-            table,
-            batches,
-            leader_lookup,
-            time,
-            layouts,
-            layout_lookup,
-            is_closed,
+            table: Mutex::new(RoutingTable::new(nodes)),
+            batches: OpenBatches::default(),
+            leader_lookup: tokio::sync::Mutex::default(),
+            time: AtomicU64::new(0),
+            layouts: RwLock::default(),
+            layout_lookup: tokio::sync::Mutex::default(),
+            is_closed: AtomicBool::new(false),
             timeout,
             attempt,
         }
@@ -191,7 +197,7 @@ impl Link {
 
     /// Returns the router of the latest known layout.
     pub fn router(&self) -> ShardRouter {
-        self.layouts.read().last().map(|it| it.router).unwrap_or_default()
+        self.layouts.read().last().map(|layout| layout.router).unwrap_or_default()
     }
 
     /// Returns the known layouts, oldest first.
@@ -242,16 +248,20 @@ impl Link {
         min_timeout: Duration,
         request: &Request,
     ) -> Result<Delivery, Error> {
-        // The batch's task exits without replying only when its runtime shuts down.
-        let lost = |_| Error::new(ErrorKind::Closed, "runtime shut down").after_ambiguous_attempt();
         let _active = self.batches.active.clone();
-        let first = match self.enqueue(layout, request) {
-            None => None,
-            Some(reply) => match reply.await.map_err(lost)? {
-                Ok(response) => return Ok(Delivery { response, repeated: false }),
-                Err(failed) => Some(failed),
-            },
-        };
+        // The first attempt is part of a batch, if the request can be batched.
+        let mut first = None;
+        if let Some(reply) = self.enqueue(layout, request) {
+            match reply.await {
+                Ok(Ok(response)) => return Ok(Delivery { response, repeated: false }),
+                Ok(Err(failed)) => first = Some(failed),
+                // The batch's task exits without replying only when its runtime shuts down.
+                Err(_) => {
+                    let error = Error::new(ErrorKind::Closed, "runtime shut down");
+                    return Err(error.after_ambiguous_attempt());
+                }
+            }
+        }
         self.send((Target::Leader(shard), layout), self.attempt.max(min_timeout), request, first)
             .await
     }
@@ -382,10 +392,10 @@ impl Link {
         mut first: Option<Box<SentAttempt>>,
         repeated: &mut bool,
     ) -> Result<Response, Error> {
-        let mut end =
-            first.as_ref().map_or_else(Instant::now, |it| it.sent) + self.timeout.max(attempt);
+        let started = first.as_ref().map_or_else(Instant::now, |first| first.sent);
+        let mut end = started + self.timeout.max(attempt);
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-        let mut before = None::<Reason>;
+        let mut best_reason = None;
         let mut denied = BTreeSet::new();
         let mut tried = vec![];
         loop {
@@ -404,7 +414,8 @@ impl Link {
                     SentAttempt { node, sent, result }
                 }
             };
-            let (pause, reason) = match result {
+
+            let (when, reason) = match result {
                 Attempt::Done(response) => return Ok(response),
                 // A denial applies only to that node, which may be new or in another cluster.
                 Attempt::Denied(reason) => {
@@ -412,19 +423,21 @@ impl Link {
                         return Err(Error::denied(&reason));
                     }
                     self.table().evict(target, &node);
-                    (false, Reason { text: reason, is_reported: true })
+                    (RetryWhen::Now, Reason { text: reason, is_reported: true })
                 }
                 // Another replica may have learned of the last reshard already.
-                Attempt::Fail(error) if error.current_layout().is_some_and(|it| it < layout) => {
+                Attempt::Fail(error)
+                    if error.current_layout().is_some_and(|known| known < layout) =>
+                {
                     self.table().evict(target, &node);
                     let text = format!("the node has not switched to shard {layout} yet");
-                    (true, Reason { text, is_reported: false })
+                    (RetryWhen::AfterBackoff, Reason { text, is_reported: false })
                 }
                 Attempt::Fail(error) => return Err(error),
-                Attempt::Retry { pause, reason } => (pause, reason),
+                Attempt::Retry { when, reason } => (when, reason),
                 Attempt::Throttled { wait, refused } if Instant::now() + wait < end => {
                     tokio::time::sleep(wait).await;
-                    (false, reported(&refused))
+                    (RetryWhen::Now, reported(&refused))
                 }
                 Attempt::Throttled { refused, .. } => return Err(refused.into()),
                 Attempt::Ambiguous { reason } => {
@@ -435,11 +448,11 @@ impl Link {
                         attempt = attempt.saturating_mul(2);
                     }
                     *repeated = true;
-                    (true, reason)
+                    (RetryWhen::AfterBackoff, reason)
                 }
             };
-            // The lookups between two attempts can delay the second beyond the deadline.
-            if Instant::now() > sent.clamp(end, end + 2 * self.attempt) + SUSPENSION_MIN {
+
+            if self.was_suspended(sent, end) {
                 // The failure says nothing about the cluster. A write must not outlive its timeout.
                 if request.is_mutation() {
                     let reason = "this process was suspended or overloaded";
@@ -447,12 +460,13 @@ impl Link {
                 }
                 end = Instant::now() + self.timeout.max(attempt);
             }
-            let last = reason.or_earlier(before, end);
+            let reason = reason.or_earlier(best_reason, end);
             if Instant::now() + backoff.peek() >= end {
-                return Err(Error::timed_out(self.timeout, &last.text));
+                return Err(Error::timed_out(self.timeout, &reason.text));
             }
-            before = Some(last);
-            if pause {
+            best_reason = Some(reason);
+
+            if when == RetryWhen::AfterBackoff {
                 let pause = backoff.pause();
                 tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
                 Box::pin(self.refresh(target, &tried)).await;
@@ -463,15 +477,26 @@ impl Link {
         }
     }
 
+    /// Returns true if an attempt has returned so long after the operation's deadline `end` that
+    /// this process cannot have been running.
+    fn was_suspended(&self, sent: Instant, end: Instant) -> bool {
+        // The lookups between two attempts can delay the second beyond the deadline.
+        let due = sent.clamp(end, end + 2 * self.attempt);
+        Instant::now() > due + SUSPENSION_MIN
+    }
+
     /// Returns the node for the next attempt.
     fn choose(&self, target: Target, tried: &mut Vec<PeerAddr>) -> PeerAddr {
         let left = self.transport.left();
         let mut table = self.table();
-        left.iter().for_each(|node| table.record_shutdown(node));
+        for node in &left {
+            table.record_shutdown(node);
+        }
         match target {
             Target::Replica(shard) | Target::Freshest(shard) => {
-                let round_trip = |node: &_| self.transport.round_trip(node, Purpose::Client);
-                for node in table.measure(shard, round_trip) {
+                let unconnected =
+                    table.measure(shard, |node| self.transport.round_trip(node, Purpose::Client));
+                for node in unconnected {
                     // The reply is not needed. The connection provides the round-trip time.
                     let body = self.encode(&Request::Cluster);
                     tokio::spawn(self.transport.request(

@@ -88,6 +88,7 @@ impl Session {
     /// Allocates the next sequence number, waiting while too many requests are in flight.
     pub async fn slot(self: &Arc<Self>) -> RequestSlot {
         loop {
+            // Subscribe before checking, so that no notification is missed.
             let space = self.space.notified();
             if let Some(slot) = self.try_slot() {
                 return slot;
@@ -100,10 +101,11 @@ impl Session {
     pub fn try_slot(self: &Arc<Self>) -> Option<RequestSlot> {
         let mut state = self.state.lock();
         let taken = state.in_flight.len();
-        (taken < SESSION_WINDOW).then(|| {
-            state.in_flight.push_back(true);
-            RequestSlot { session: self.clone(), sequence: state.first + taken as u64 }
-        })
+        if taken >= SESSION_WINDOW {
+            return None;
+        }
+        state.in_flight.push_back(true);
+        Some(RequestSlot { session: self.clone(), sequence: state.first + taken as u64 })
     }
 }
 
@@ -120,6 +122,7 @@ impl Drop for RequestSlot {
         let mut state = self.session.state.lock();
         let at = (self.sequence - state.first) as usize;
         state.in_flight[at] = false;
+        // The window advances only past its oldest request, whose outcome may still be needed.
         while state.in_flight.pop_front_if(|is_used| !*is_used).is_some() {
             state.first += 1;
             self.session.space.notify_one();

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::failover::POLL_DELAY;
 use super::routing::Target;
-use super::{Attempt, AttemptLimit, Link, Reason, reported};
+use super::{Attempt, AttemptLimit, Link, Reason, RetryWhen, reported};
 use crate::error::{Error, ErrorKind};
 
 /// How long a transfer that is making progress may outlast the timeout of its operation. In all
@@ -53,15 +53,20 @@ impl Link {
             // Box this future because it is large and rarely needed.
             Err(_) => Box::pin(self.wait_for_slow_reply(target, node, reply, sent, limit)).await?,
         };
-        Err(match reply.map(|bytes| self.decode(&bytes)) {
-            Ok(Ok(responses)) if responses.len() == count => return Ok(responses),
-            Ok(Ok(mut responses)) if matches!(responses[..], [Response::Error(_)]) => {
-                self.classify(target, node, responses.swap_remove(0))
+
+        let bytes = match reply {
+            Ok(bytes) => bytes,
+            Err(NetError::Refused { reason, .. }) => return Err(Attempt::Denied(reason)),
+            Err(error) => return Err(self.failed(target, node, &error)),
+        };
+        match self.decode(&bytes) {
+            Ok(responses) if responses.len() == count => Ok(responses),
+            // A node rejects a whole batch with a single error.
+            Ok(mut responses) if matches!(responses[..], [Response::Error(_)]) => {
+                Err(self.classify(target, node, responses.swap_remove(0)))
             }
-            Ok(_) => Attempt::Fail(Error::protocol()),
-            Err(NetError::Refused { reason, .. }) => Attempt::Denied(reason),
-            Err(error) => self.failed(target, node, &error),
-        })
+            _ => Err(Attempt::Fail(Error::protocol())),
+        }
     }
 
     /// Continues to wait for a reply that has not arrived within [`POLL_DELAY`].
@@ -96,23 +101,26 @@ impl Link {
         let Response::Error(refused) = response else { return Attempt::Done(response) };
         match refused {
             ErrorReply::Deferred => {
-                Attempt::Retry { pause: false, reason: unreported(refused.to_string()) }
+                Attempt::Retry { when: RetryWhen::Now, reason: unreported(refused.to_string()) }
             }
             ErrorReply::NotLeader { ref leader } => {
                 let reason = Reason { is_reported: leader.is_none(), text: refused.to_string() };
                 let leader = leader.as_ref().and_then(|(_, address)| address.parse().ok());
-                Attempt::Retry {
-                    pause: !self.table().record_redirect(target, node, leader),
-                    reason,
-                }
+                let is_new = self.table().record_redirect(target, node, leader);
+                let when = if is_new { RetryWhen::Now } else { RetryWhen::AfterBackoff };
+                Attempt::Retry { when, reason }
             }
             // The next attempt goes to one of the replicas in that node's map.
             ErrorReply::NotHere { epoch, ref replicas } => {
                 self.table().evict(target, node);
                 let replicas = replicas.iter().filter_map(|(_, address)| address.parse().ok());
-                let record = |shard| self.table().record_replicas(shard, epoch, replicas.collect());
-                let is_new = target.shard().is_some_and(record);
-                Attempt::Retry { pause: !is_new, reason: unreported(refused.to_string()) }
+                let mut when = RetryWhen::AfterBackoff;
+                if let Some(shard) = target.shard()
+                    && self.table().record_replicas(shard, epoch, replicas.collect())
+                {
+                    when = RetryWhen::Now;
+                }
+                Attempt::Retry { when, reason: unreported(refused.to_string()) }
             }
             ErrorReply::OutcomeUnknown => {
                 self.table().evict(target, node);
@@ -120,7 +128,7 @@ impl Link {
             }
             ErrorReply::Unavailable { .. } | ErrorReply::Failed { .. } => {
                 self.table().evict(target, node);
-                Attempt::Retry { pause: true, reason: reported(&refused) }
+                Attempt::Retry { when: RetryWhen::AfterBackoff, reason: reported(&refused) }
             }
             ErrorReply::OverBudget { wait_ms } => {
                 Attempt::Throttled { wait: Duration::from_millis(wait_ms), refused }
@@ -129,6 +137,7 @@ impl Link {
         }
     }
 
+    /// Decides how to proceed after a transport error.
     fn failed(&self, target: Target, node: &PeerAddr, error: &NetError) -> Attempt {
         self.table().record_failure(target, node);
         let text = match error {
@@ -144,7 +153,7 @@ impl Link {
             NetError::TooLarge { .. } => Attempt::Fail(Error::invalid(text)),
             NetError::Panicked => Attempt::Fail(Error::new(ErrorKind::Unavailable, text)),
             error if error.is_ambiguous() => Attempt::Ambiguous { reason: unreported(text) },
-            _ => Attempt::Retry { pause: true, reason: unreported(text) },
+            _ => Attempt::Retry { when: RetryWhen::AfterBackoff, reason: unreported(text) },
         }
     }
 }

@@ -57,7 +57,8 @@ struct Batch {
 
 impl Batch {
     fn push(&mut self, request: &Request, weight: usize) -> oneshot::Receiver<Reply> {
-        let ((caller, reply), start) = (oneshot::channel(), self.encoded.len());
+        let (caller, reply) = oneshot::channel();
+        let start = self.encoded.len();
         append(&mut self.encoded, request);
         self.callers.push((caller, start..self.encoded.len()));
         self.weight += weight;
@@ -72,9 +73,13 @@ impl Link {
         layout: LayoutId,
         request: &Request,
     ) -> Option<oneshot::Receiver<Reply>> {
-        let (queue, weight) = queue_of(request).filter(|_| !self.is_closed())?;
+        if self.is_closed() {
+            return None;
+        }
+        let (queue, weight) = queue_of(request)?;
         let space = BATCH_BYTES_MAX.checked_sub(encoded_len(request))?;
         self.batches.added.fetch_add(1, Ordering::Relaxed);
+
         let mut open = self.batches.latest.lock();
         let latest = open.entry((queue, layout)).or_default();
         if let Some(shared) = latest.upgrade()
@@ -84,6 +89,8 @@ impl Link {
         {
             return Some(batch.push(request, weight));
         }
+
+        // The latest batch is full or has been sent, so this request starts a new one.
         let mut batch = Batch { encoded: Vec::with_capacity(1 << 10), ..Batch::default() };
         let reply = batch.push(request, weight);
         let shared = Arc::new(Mutex::new(Some(batch)));
@@ -97,28 +104,40 @@ impl Link {
         Some(reply)
     }
 
+    /// Yields as long as other tasks keep adding requests.
+    async fn let_batches_fill(&self) {
+        // A client with a single active request is unlikely to have another one ready.
+        if Arc::strong_count(&self.batches.active) <= 2 {
+            return;
+        }
+        for _ in 0..YIELDS_MAX {
+            let before = self.batches.added.load(Ordering::Relaxed);
+            tokio::task::yield_now().await;
+            if self.batches.added.load(Ordering::Relaxed) == before {
+                return;
+            }
+        }
+    }
+
+    /// Closes a batch, sends it once, and passes each caller its reply.
     async fn send_batch(
         self: Arc<Self>,
         shard: ShardId,
         layout: LayoutId,
         shared: Arc<SharedBatch>,
     ) {
-        let added = || self.batches.added.load(Ordering::Relaxed);
-        // A client with a single active request is unlikely to have another one ready.
-        let is_alone = Arc::strong_count(&self.batches.active) <= 2;
-        for _ in 0..if is_alone { 0 } else { YIELDS_MAX } {
-            let before = added();
-            tokio::task::yield_now().await;
-            if added() == before {
-                break;
-            }
-        }
+        self.let_batches_fill().await;
         let batch = shared.lock().take();
         let Batch { encoded, mut callers, .. } = batch.unwrap_or_default();
+
+        // Leave out the requests that were canceled in the meantime.
         callers.retain(|(caller, _)| !caller.is_closed());
         let mut body = begin(self.latest_time(), layout);
         body.reserve(encoded.len());
-        callers.iter().for_each(|(_, at)| body.extend_from_slice(&encoded[at.clone()]));
+        for (_, range) in &callers {
+            body.extend_from_slice(&encoded[range.clone()]);
+        }
+
         let target = Target::Leader(shard);
         let count = callers.len();
         let node = self.choose(target, &mut vec![]);
@@ -134,17 +153,28 @@ impl Link {
             () = all_canceled => return,
             responses = self.round_trip(target, &node, body.into(), count, limit) => responses,
         };
-        let reply = |result| match result {
-            Attempt::Done(response) => Ok(response),
-            result => Err(Box::new(SentAttempt { node, sent, result })),
-        };
+
         // Ignore send errors, because a caller may have been canceled.
-        let callers = callers.into_iter().map(|(caller, _)| caller);
         match responses {
-            Ok(responses) => callers.zip(responses).for_each(|(caller, response)| {
-                drop(caller.send(reply(self.classify(target, &node, response))));
-            }),
-            Err(failure) => callers.for_each(|caller| drop(caller.send(reply(failure.clone())))),
+            Ok(responses) => {
+                for ((caller, _), response) in callers.into_iter().zip(responses) {
+                    let result = self.classify(target, &node, response);
+                    let _ = caller.send(reply_of(SentAttempt { node, sent, result }));
+                }
+            }
+            Err(failure) => {
+                for (caller, _) in callers {
+                    let result = failure.clone();
+                    let _ = caller.send(reply_of(SentAttempt { node, sent, result }));
+                }
+            }
         }
+    }
+}
+
+fn reply_of(attempt: SentAttempt) -> Reply {
+    match attempt.result {
+        Attempt::Done(response) => Ok(response),
+        _ => Err(Box::new(attempt)),
     }
 }

@@ -40,17 +40,20 @@ impl Link {
     pub fn send_early(&self, request: &Request) -> EarlyReplies {
         let nodes = self.table().nodes_from_current();
         let body = self.encode(request);
-        let send = |node| {
+        let replies = FuturesUnordered::new();
+        for node in nodes.iter().take(fan_out(&nodes)) {
             let reply = self.transport.request(node, Purpose::Client, body.clone(), self.attempt);
-            tokio::spawn(async { reply.await.ok() })
-        };
-        EarlyReplies(nodes.iter().take(fan_out(&nodes)).map(send).collect())
+            replies.push(tokio::spawn(async { reply.await.ok() }));
+        }
+        EarlyReplies(replies)
     }
 
     /// Returns the first early reply that is not an error.
     pub async fn first_success(&self, mut replies: EarlyReplies) -> Option<Response> {
         while let Some(reply) = replies.0.next().await {
-            match reply.ok().flatten().and_then(|bytes| self.decode(&bytes).ok()?.pop()) {
+            let Ok(Some(bytes)) = reply else { continue };
+            let Ok(mut responses) = self.decode(&bytes) else { continue };
+            match responses.pop() {
                 None | Some(Response::Error(_)) => {}
                 response => return response,
             }
@@ -72,7 +75,10 @@ impl Link {
                 done => return done,
             };
             // An attempt cut short by the deadline is less informative than the previous failure.
-            let error = before.filter(|_| Instant::now() >= end).unwrap_or(error);
+            let error = match before {
+                Some(before) if Instant::now() >= end => before,
+                _ => error,
+            };
             if Instant::now() + backoff.peek() >= end {
                 return Err(error);
             }
@@ -138,14 +144,17 @@ impl Link {
         attempt: Duration,
     ) -> Result<ClusterInfo, Error> {
         let limit = AttemptLimit { idle: attempt, total: attempt };
-        let send = async |(position, node): (usize, &PeerAddr)| {
-            if position >= at_once {
-                sleep(HEDGE_DELAY * (position + 1 - at_once) as u32).await;
-            }
-            let body = self.encode(&Request::Cluster);
-            (*node, self.attempt(Target::AnyNode, node, body, limit).await)
-        };
-        let mut requests: FuturesUnordered<_> = (0..).zip(nodes).map(send).collect();
+        let mut requests = FuturesUnordered::new();
+        for (position, node) in nodes.iter().enumerate() {
+            requests.push(async move {
+                if position >= at_once {
+                    sleep(HEDGE_DELAY * (position + 1 - at_once) as u32).await;
+                }
+                let body = self.encode(&Request::Cluster);
+                (*node, self.attempt(Target::AnyNode, node, body, limit).await)
+            });
+        }
+
         let mut failed = None;
         let mut last = String::new();
         while let Some((node, response)) = requests.next().await {

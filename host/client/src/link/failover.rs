@@ -52,28 +52,31 @@ impl Link {
         leader: &PeerAddr,
         mut last_contact: Instant,
     ) {
-        let packets = || self.transport.packets_from(leader, Purpose::Client);
-        let mut before = packets();
+        let mut packets_before = self.transport.packets_from(leader, Purpose::Client);
         let mut backoff = Backoff::new(POLL_INTERVAL, POLL_INTERVAL_MAX);
         loop {
-            let now = packets();
-            if now != before {
-                (last_contact, before) = (Instant::now(), now);
+            let packets = self.transport.packets_from(leader, Purpose::Client);
+            if packets != packets_before {
+                packets_before = packets;
+                last_contact = Instant::now();
             }
             let round_trip = self.transport.round_trip(leader, Purpose::Client);
-            let is_unresponsive = last_contact.elapsed()
-                >= UNRESPONSIVE_AFTER + round_trip * UNRESPONSIVE_ROUND_TRIPS;
-            let is_replaced = || is_unresponsive && self.table().has_other_leader(shard, leader);
+            if last_contact.elapsed() < UNRESPONSIVE_AFTER + round_trip * UNRESPONSIVE_ROUND_TRIPS {
+                // The leader is only slow.
+                sleep(POLL_INTERVAL).await;
+                continue;
+            }
+
+            // Another request may have found the new leader, or may be looking for it.
             let mut pause = POLL_INTERVAL;
-            if is_unresponsive
-                && !is_replaced()
+            if !self.table().has_other_leader(shard, leader)
                 && let Ok(_guard) = self.leader_lookup.try_lock()
             {
                 self.poll_for_leader(shard, leader).await;
                 // Add jitter, because all clients of a killed leader start polling together.
                 pause = backoff.pause().mul_f64(rand::random_range(0.5..1.5));
             }
-            if is_replaced() {
+            if self.table().has_other_leader(shard, leader) {
                 return;
             }
             sleep(pause).await;
@@ -83,17 +86,24 @@ impl Link {
     /// Queries a shard's other replicas and records every shard that they lead.
     async fn poll_for_leader(&self, shard: ShardId, leader: &PeerAddr) {
         let others = self.table().other_replicas(shard, leader);
-        let send = async |node: &PeerAddr| {
-            let body = self.encode(&Request::Cluster);
-            let limit = LOOKUP_TIMEOUT + self.transport.round_trip(node, Purpose::Client) * 2;
-            let reply = self.transport.request(node, Purpose::Client, body, limit).await;
-            let response = self.decode(&reply.ok()?).ok()?.pop()?;
-            let Response::Cluster(info) = response else { return None };
-            self.table().record_leadership(node, &leads(&info));
-            Some(())
-        };
-        let mut requests: FuturesUnordered<_> = others.iter().map(send).collect();
-        while requests.next().await.is_some() && !self.table().has_other_leader(shard, leader) {}
+        let mut polls: FuturesUnordered<_> = others.iter().map(|node| self.poll(node)).collect();
+        while polls.next().await.is_some() {
+            if self.table().has_other_leader(shard, leader) {
+                return;
+            }
+        }
+    }
+
+    /// Records the shards that a node leads, if it responds.
+    async fn poll(&self, node: &PeerAddr) {
+        let body = self.encode(&Request::Cluster);
+        let limit = LOOKUP_TIMEOUT + self.transport.round_trip(node, Purpose::Client) * 2;
+        if let Ok(reply) = self.transport.request(node, Purpose::Client, body, limit).await
+            && let Ok(responses) = self.decode(&reply)
+            && let Some(Response::Cluster(info)) = responses.last()
+        {
+            self.table().record_leadership(node, &leads(info));
+        }
     }
 }
 

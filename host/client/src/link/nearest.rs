@@ -60,12 +60,15 @@ impl Distances {
         if sample.is_zero() {
             let is_due = !is_within(known.probed, RETRY_INTERVAL);
             known.round_trip = None;
-            known.probed = if is_due { now } else { known.probed };
+            if is_due {
+                known.probed = now;
+            }
             return is_due;
         }
         // A sample includes queuing delay, so the estimate falls immediately but rises slowly.
         let ceiling = known.round_trip.map_or(sample, |before| before + before / 4);
-        (known.round_trip, known.sampled) = (Some(sample.min(ceiling)), now);
+        known.round_trip = Some(sample.min(ceiling));
+        known.sampled = now;
         false
     }
 
@@ -86,11 +89,15 @@ impl Distances {
         candidates: impl Iterator<Item = &'a PeerAddr>,
         preferred: Option<&PeerAddr>,
     ) -> Option<PeerAddr> {
-        let measured = |node| {
-            let known = self.nodes.get(node).filter(|it| !is_within(it.failed, RETRY_INTERVAL))?;
-            Some((node, known.round_trip?))
-        };
-        let mut near: Vec<(&PeerAddr, Duration)> = candidates.filter_map(measured).collect();
+        let mut near: Vec<(&PeerAddr, Duration)> = vec![];
+        for node in candidates {
+            if let Some(known) = self.nodes.get(node)
+                && let Some(round_trip) = known.round_trip
+                && !is_within(known.failed, RETRY_INTERVAL)
+            {
+                near.push((node, round_trip));
+            }
+        }
         let best = near.iter().map(|(_, time)| *time).min()?;
         near.retain(|(_, time)| *time <= best + best / 4 + TOLERANCE);
         let at = near.iter().position(|(node, _)| Some(*node) == preferred);

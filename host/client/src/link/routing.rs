@@ -74,17 +74,16 @@ impl RoutingTable {
         assert!(!nodes.is_empty(), "a client requires at least one node");
         let rotation = rand::random_range(0..nodes.len());
         let current = nodes[rotation % nodes.len()];
-        let (replicas, leaders, failed, distances) = Default::default();
         Self {
             epoch: 0,
             announced: 0,
             nodes,
-            replicas,
-            leaders,
-            failed,
+            replicas: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            failed: BTreeMap::new(),
             current,
             rotation,
-            distances,
+            distances: Distances::default(),
         }
     }
 
@@ -134,17 +133,23 @@ impl RoutingTable {
 
     /// Returns the node to try: the shard's leader if known, otherwise the current or next replica.
     pub fn node_for(&self, target: Target) -> PeerAddr {
-        let leader = match target {
-            Target::Leader(shard) | Target::Freshest(shard) => self.leaders.get(&shard).copied(),
-            Target::AnyNode | Target::Replica(_) => None,
-        };
-        let replicas = target.shard().and_then(|shard| self.replicas.get(&shard));
-        let nodes = replicas.filter(|replicas| !replicas.is_empty()).unwrap_or(&self.nodes);
-        leader.unwrap_or_else(|| {
-            // The client stays with one node as long as that node answers.
-            let current = nodes.iter().position(|node| *node == self.current);
-            nodes[current.unwrap_or(self.rotation) % nodes.len()]
-        })
+        if let Target::Leader(shard) | Target::Freshest(shard) = target
+            && let Some(leader) = self.leaders.get(&shard)
+        {
+            return *leader;
+        }
+        // The client stays with one node as long as that node answers.
+        let nodes = self.candidates(target);
+        let current = nodes.iter().position(|node| *node == self.current);
+        nodes[current.unwrap_or(self.rotation) % nodes.len()]
+    }
+
+    /// Returns the replicas of the target's shard if they are known, and otherwise all nodes.
+    fn candidates(&self, target: Target) -> &[PeerAddr] {
+        match target.shard().and_then(|shard| self.replicas.get(&shard)) {
+            Some(replicas) if !replicas.is_empty() => replicas,
+            _ => &self.nodes,
+        }
     }
 
     /// Updates the distances to a shard's replicas. Returns the replicas that need a connection
@@ -167,22 +172,30 @@ impl RoutingTable {
     /// needs its own `tried` list, because concurrent requests also advance the table's round-robin
     /// position.
     pub fn next_untried(&self, target: Target, tried: &mut Vec<PeerAddr>) -> PeerAddr {
-        let replicas = target.shard().and_then(|shard| self.replicas.get(&shard));
-        let nodes = replicas.filter(|replicas| !replicas.is_empty()).unwrap_or(&self.nodes);
+        let nodes = self.candidates(target);
         if nodes.iter().all(|node| tried.contains(node)) {
             tried.clear();
         }
-        let failed =
-            |node| self.failed.get(node).filter(|at| at.elapsed() < SUSPECT_PERIOD).copied();
         let untried = nodes.iter().filter(|node| !tried.contains(node));
-        let leader = if let Target::Freshest(it) = target { self.leaders.get(&it) } else { None };
-        let healthy = untried.clone().filter(|node| failed(*node).is_none());
+
+        let leader = match target {
+            Target::Freshest(shard) => self.leaders.get(&shard),
+            _ => None,
+        };
+        let healthy = untried.clone().filter(|node| self.recent_failure(node).is_none());
         let nearest = self.distances.nearest(healthy, leader);
         let preferred = nearest.unwrap_or_else(|| self.node_for(target));
-        let node = untried.min_by_key(|node| (failed(*node), **node != preferred));
+
+        // Healthy nodes come first, the preferred one ahead of them. Then the oldest failure.
+        let node = untried.min_by_key(|node| (self.recent_failure(node), **node != preferred));
         let node = node.copied().unwrap_or(preferred);
         tried.push(node);
         node
+    }
+
+    /// Returns the time at which a node failed to respond, unless that was long ago.
+    fn recent_failure(&self, node: &PeerAddr) -> Option<Instant> {
+        self.failed.get(node).copied().filter(|failed| failed.elapsed() < SUSPECT_PERIOD)
     }
 
     /// Returns all nodes, beginning with the current one.
@@ -288,22 +301,31 @@ impl RoutingTable {
 
     /// Adopts a node's view of the cluster, unless its map is older than the cached one.
     pub fn learn(&mut self, info: &ClusterInfo) {
-        let nodes = info.placement.nodes.iter();
-        let parsed = nodes.filter_map(|(id, node)| Some((*id, node.address.parse().ok()?)));
-        let members: BTreeMap<NodeId, PeerAddr> = parsed.collect();
+        let mut members: BTreeMap<NodeId, PeerAddr> = BTreeMap::new();
+        for (id, node) in &info.placement.nodes {
+            if let Ok(address) = node.address.parse() {
+                members.insert(*id, address);
+            }
+        }
         if members.is_empty() || info.epoch < self.epoch {
             return;
         }
+
         self.epoch = info.epoch;
         self.nodes = members.values().copied().collect();
-        let placed = (0..).map(ShardId::new).zip(&info.placement.shards);
-        let at = |ids: &[NodeId]| ids.iter().filter_map(|id| members.get(id).copied()).collect();
-        self.replicas = placed.map(|(shard, replicas)| (shard, at(&replicas.now))).collect();
+        self.replicas.clear();
+        for (shard, replicas) in info.placement.groups().zip(&info.placement.shards) {
+            let addresses = replicas.now.iter().filter_map(|id| members.get(id).copied());
+            self.replicas.insert(shard, addresses.collect());
+        }
         self.distances.retain(&self.nodes);
         self.failed.retain(|_, failed| failed.elapsed() < SUSPECT_PERIOD);
+
+        // A node keeps its key, but its address may have changed.
         self.current = self.present(self.current);
         let leaders = std::mem::take(&mut self.leaders).into_iter();
         self.leaders = leaders.map(|(shard, leader)| (shard, self.present(leader))).collect();
+
         for (shard, leader) in info.leaders.iter().enumerate() {
             let leader = leader.and_then(|leader| members.get(&leader));
             if let Some(leader) = leader.filter(|leader| !self.is_cooling_down(leader)) {
@@ -316,8 +338,8 @@ impl RoutingTable {
     pub fn rotate(&mut self) {
         let all = self.nodes.len();
         let mut next = (1..=all).map(|ahead| self.rotation.wrapping_add(ahead));
-        let responses = next.find(|rotation| !self.is_cooling_down(&self.nodes[rotation % all]));
-        self.rotation = responses.unwrap_or(self.rotation.wrapping_add(1));
+        let responsive = next.find(|rotation| !self.is_cooling_down(&self.nodes[rotation % all]));
+        self.rotation = responsive.unwrap_or(self.rotation.wrapping_add(1));
         self.current = self.nodes[self.rotation % all];
     }
 
