@@ -50,26 +50,16 @@ pub(crate) fn run(
     // SAFETY: guest code runs only within this function, and always with new data.
     let mut data = unsafe { CallData::new(view, input, limits, component.manifest.clone()) };
     data.tables.clone_from(&component.tables);
-    let (store, kept) = match slot.idle.take() {
-        Some(IdleInstance { mut store, kept }) => {
-            let before = &store.data().growth;
-            data.growth.memory_bytes = before.memory_bytes;
-            data.growth.is_refused = is_injected(ResetBug::KeepDeniedGrowth) && before.is_refused;
-            *store.data_mut() = data;
-            (store, Some(kept))
-        }
-        None => {
-            let mut store = Store::new(component.instance.engine(), data);
-            store.limiter(|data| &mut data.growth);
-            store.set_hostcall_fuel(COPY_OUT_MAX);
-            (store, None)
-        }
-    };
+    let (store, kept) = take_store(slot, data);
+
+    // A quantum lets the scheduler preempt the call before it reaches its limit.
     let limit = input.fuel_limit.map_or(limits.fuel, Fuel::get);
     let fuel = input.quantum.map_or(limit, Fuel::get).min(limit);
     let memory_bytes = FREE_MEMORY_BYTES;
     let mut call =
         Call { store, kept, may_reuse, function, fuel, limit, memory_bytes, is_started: false };
+
+    // Only an instance whose function ran to its end is reused.
     match call.run(component, args, input) {
         Ok(end) => {
             let result = call.finish(end, None)?;
@@ -87,6 +77,26 @@ pub(crate) fn run(
                 slot.idle = call.kept.map(|kept| IdleInstance { store: call.store, kept });
             }
             result
+        }
+    }
+}
+
+/// Returns the store of the slot's idle instance, or else a new store, with `data` in it.
+fn take_store(slot: &mut Slot<'_>, mut data: CallData) -> (Store<CallData>, Option<KeptInstance>) {
+    match slot.idle.take() {
+        Some(IdleInstance { mut store, kept }) => {
+            // The instance keeps its memory, and the call is charged for it as for a new one.
+            let before = &store.data().growth;
+            data.growth.memory_bytes = before.memory_bytes;
+            data.growth.is_refused = is_injected(ResetBug::KeepDeniedGrowth) && before.is_refused;
+            *store.data_mut() = data;
+            (store, Some(kept))
+        }
+        None => {
+            let mut store = Store::new(slot.component.instance.engine(), data);
+            store.limiter(|data| &mut data.growth);
+            store.set_hostcall_fuel(COPY_OUT_MAX);
+            (store, None)
         }
     }
 }
@@ -123,6 +133,7 @@ impl Call<'_> {
         if let Arguments::Typed(_, fuel) = args {
             self.charge(*fuel)?;
         }
+
         let instance = self.start(component)?;
         self.is_started = true;
         self.charge_memory()?;
@@ -130,6 +141,7 @@ impl Call<'_> {
             Arguments::Raw(bytes) => self.run_raw(&instance, bytes),
             Arguments::Typed(vals, _) => self.run_typed(&instance, vals),
         }?;
+
         self.store.data().check_reads()?;
         self.charge_memory()?;
         if let CallEnd::Returned(bytes) | CallEnd::Aborted(bytes) = &end {
@@ -158,7 +170,10 @@ impl Call<'_> {
                 instance
             }
         };
-        if let Some(reusable) = component.reusable.as_ref().filter(|_| self.may_reuse) {
+
+        if self.may_reuse
+            && let Some(reusable) = &component.reusable
+        {
             let fuel = before - self.store.get_fuel()?;
             // Other replicas may skip this step, so a failure must not become an outcome.
             let resetter = reusable.prepare(&mut self.store, instance).map_err(|error| {
@@ -200,10 +215,10 @@ impl Call<'_> {
         let [result] = results;
         let result = lift(result, ty).ok_or(CallStop::Guest(GuestFault::BadInterface))?;
         let fuel = value_fuel(&result);
-        let payload = |val: Option<Box<Val>>| encode(val.map(|val| *val).as_slice());
+        // A function that returns an error aborts its transaction.
         let end = match (result, ty) {
-            (Val::Result(Ok(val)), Type::Result(..)) => CallEnd::Returned(payload(val)?),
-            (Val::Result(Err(val)), Type::Result(..)) => CallEnd::Aborted(payload(val)?),
+            (Val::Result(Ok(val)), Type::Result(..)) => CallEnd::Returned(encode_payload(val)?),
+            (Val::Result(Err(val)), Type::Result(..)) => CallEnd::Aborted(encode_payload(val)?),
             (val, _) => CallEnd::Returned(encode(&[val])?),
         };
         self.charge(fuel)?;
@@ -211,9 +226,11 @@ impl Call<'_> {
     }
 
     fn export(&mut self, instance: &Instance) -> wasmtime::Result<Func> {
-        let function = instance.get_func(&mut self.store, self.function.index);
-        let missing = || HostError::new("looking up a validated export", "export not found");
-        Ok(function.ok_or_else(|| CallStop::Machine(missing()))?)
+        let Some(function) = instance.get_func(&mut self.store, self.function.index) else {
+            let error = HostError::new("looking up a validated export", "export not found");
+            return Err(CallStop::Machine(error).into());
+        };
+        Ok(function)
     }
 
     /// Charges for values that cross the guest boundary outside host functions.
@@ -249,6 +266,7 @@ impl Call<'_> {
         let data = self.store.data_mut();
         let writes = data.overlay.take_writes();
         let log = std::mem::take(&mut data.log);
+
         let is_forbidden = self.function.signature.routing.read_only && !writes.is_empty();
         // The counter is stale after a trap.
         let used = if matches!(end, CallEnd::Faulted(_)) { self.fuel } else { self.fuel - left };
@@ -260,6 +278,7 @@ impl Call<'_> {
             CallEnd::Returned(_) if is_forbidden => CallEnd::Faulted(GuestFault::ReadOnly),
             end => end,
         };
+
         let is_returned = matches!(end, CallEnd::Returned(_));
         let fuel = match &end {
             // Only a host call raises this, so the counter is exact. It is routine, and the
@@ -276,4 +295,9 @@ impl Call<'_> {
 
 fn encode(vals: &[Val]) -> Result<Bytes, CallStop> {
     encode_vals(vals).map_err(|_| GuestFault::ResultTooLarge.into())
+}
+
+/// Encodes the value inside a `result`, which may have none.
+fn encode_payload(val: Option<Box<Val>>) -> Result<Bytes, CallStop> {
+    encode(val.map(|val| *val).as_slice())
 }

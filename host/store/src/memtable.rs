@@ -70,6 +70,7 @@ impl Memtable {
 
     /// Stores a write. Returns the size of the write that it replaces, or 0.
     pub fn insert(&mut self, key: Key, record: Option<Record>) -> usize {
+        // The key now exists, so a range that was known to be empty no longer is.
         if record.is_some() {
             self.range_tombstones.get_mut().exclude(key.as_bytes());
         }
@@ -85,6 +86,7 @@ impl Memtable {
                 entry.insert(record);
             }
         }
+
         if self.records.len().is_multiple_of(MEMTABLE_RUN_KEYS) {
             let run = self.last_run.take().unwrap_or_else(|| self.sort_last_run());
             self.runs.push(run);
@@ -121,7 +123,10 @@ impl Memtable {
     fn absorb(&mut self, newer: Memtable) -> usize {
         self.components.extend(newer.components);
         self.aliases.extend(newer.aliases);
-        let replaced = newer.records.into_iter().map(|(key, it)| self.insert(key, it)).sum();
+        let mut replaced = 0;
+        for (key, record) in newer.records {
+            replaced += self.insert(key, record);
+        }
         self.range_tombstones.get_mut().absorb(newer.range_tombstones.into_inner());
         replaced
     }
@@ -191,11 +196,12 @@ impl Memtables {
             return 0;
         }
         let mut replaced = 0;
-        while self.oldest_first.len() > immutable
-            && let Some(older) = self
-                .oldest_first
-                .pop_if(|older| Arc::strong_count(older) == 1 || older.len() <= 2 * batch.len())
-        {
+        while self.oldest_first.len() > immutable {
+            let mergeable = self.oldest_first.pop_if(|older| {
+                let is_shared = Arc::strong_count(older) > 1;
+                !is_shared || older.len() <= 2 * batch.len()
+            });
+            let Some(older) = mergeable else { break };
             let newer = std::mem::replace(&mut batch, Arc::unwrap_or_clone(older));
             replaced += batch.absorb(newer);
         }
@@ -230,14 +236,20 @@ pub fn merge<'a>(
     range: &KeyRange,
     reverse: bool,
 ) -> impl Iterator<Item = Write<'a>> {
-    let memtables = newest_first.filter(|_| !range.is_empty());
-    let mut ranges: Vec<_> =
-        memtables.flat_map(|it| it.ranges(range, reverse)).map(Iterator::peekable).collect();
+    let mut ranges = vec![];
+    if !range.is_empty() {
+        for memtable in newest_first {
+            ranges.extend(memtable.ranges(range, reverse).map(Iterator::peekable));
+        }
+    }
     from_fn(move || {
         let heads = ranges.iter_mut().filter_map(|range| range.peek().copied());
         // If several memtables have the key, `min_by` returns the first, which is the newest.
         let next = heads.min_by(|(a, _), (b, _)| if reverse { b.cmp(a) } else { a.cmp(b) })?;
-        ranges.iter_mut().for_each(|range| _ = range.next_if(|(key, _)| *key == next.0));
+        // Skip the older writes to the same key.
+        for range in &mut ranges {
+            range.next_if(|(key, _)| *key == next.0);
+        }
         Some(next)
     })
 }

@@ -11,10 +11,13 @@
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use aspen_core::function::Functions;
 use futures::executor::block_on;
 use futures::future::{Either, select};
+use openraft::storage::EntryResponder;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::prefetch::missing_keys;
@@ -29,6 +32,7 @@ use crate::runtime::using_disk;
 use crate::snapshot::Snapshot;
 use crate::state::to_io_error;
 use crate::sync::CompletionSender;
+use crate::types::TypeConfig;
 use crate::{files, recovery};
 
 /// The simulator writes too little to reach the normal threshold.
@@ -58,79 +62,101 @@ pub struct ApplyWorker {
     pub alive: mpsc::Receiver<()>,
 }
 
+/// What wakes the worker.
+enum Event {
+    /// The flusher has finished a flush or another file operation.
+    FileTaskEnded(io::Result<FileResult>),
+    Request(ApplyRequest),
+    /// The state machine was dropped.
+    Closed,
+}
+
 impl ApplyWorker {
     /// Serves requests until the state machine is dropped.
     pub async fn run(mut self) {
         loop {
-            let event = {
-                let flushed = pin!(self.flusher.finished());
-                let request = pin!(self.requests.recv());
-                match select(flushed, request).await {
-                    Either::Left((flushed, _)) => Either::Left(flushed),
-                    Either::Right((request, _)) => Either::Right(request),
-                }
-            };
-            match event {
-                Either::Left(flushed) => self.flushed(flushed),
-                Either::Right(Some(request)) => self.serve(request).await,
-                Either::Right(None) => break,
+            match self.next_event().await {
+                Event::FileTaskEnded(result) => self.flushed(result),
+                Event::Request(request) => self.serve(request).await,
+                Event::Closed => break,
             }
             self.flush_if_due();
         }
         self.finish().await;
     }
 
+    async fn next_event(&mut self) -> Event {
+        let flushed = pin!(self.flusher.finished());
+        let request = pin!(self.requests.recv());
+        match select(flushed, request).await {
+            Either::Left((result, _)) => Event::FileTaskEnded(result),
+            Either::Right((Some(request), _)) => Event::Request(request),
+            Either::Right((None, _)) => Event::Closed,
+        }
+    }
+
+    /// Serves one request. A requester may have shut down in the meantime, so a response that
+    /// cannot be sent is dropped.
     async fn serve(&mut self, request: ApplyRequest) {
-        let (result, done) = match request {
-            ApplyRequest::Applied { done } => {
-                let state = &self.state;
-                let _: Result<(), _> = done.send((state.applied(), state.membership().clone()));
-                return;
-            }
-            ApplyRequest::Inspect(inspection) => return self.inspect(inspection).await,
-            ApplyRequest::Flush { done } => return self.next_flush_waiters.push(done),
-            ApplyRequest::Vacuum { done } => return self.vacuum_waiter = Some(done),
+        match request {
             ApplyRequest::Apply { entries, done } => {
-                while self.is_full() && self.flusher.is_running() {
-                    self.wait_for_flush().await;
-                }
-                #[cfg(madsim)]
-                crate::runtime::sim_cost::apply(
-                    entries.iter().map(|it| crate::types::weight(&it.0)).sum(),
-                )
-                .await;
-                let missing = missing_keys(&self.shared, &entries);
-                for (key, record) in prefetch(self.shared.clone(), missing).await {
-                    self.state.prefetched.insert(key, record);
-                }
-                let is_slow = self.shared.latency.is_slow();
-                let started = std::time::Instant::now();
-                let applied = self.guarded(|worker| using_disk(is_slow, || worker.apply(entries)));
-                let micros = started.elapsed().as_micros() as u64;
-                self.shared.apply_micros.fetch_add(micros, std::sync::atomic::Ordering::Relaxed);
-                self.state.prefetched = Memtable::default();
-                // A full memtable stalls apply, so stop throttling the flush well before the
-                // memtable fills up.
-                if self.state.unwritten_bytes() >= self.memtable_bytes_max / 2
-                    && !self.flusher.is_spilling()
-                {
-                    self.flusher.boost();
-                }
-                (applied, done)
+                let _ = done.send(self.apply_entries(entries).await);
             }
             ApplyRequest::Install { snapshot, done } => {
-                while self.flusher.is_running() {
-                    self.wait_for_flush().await;
-                }
-                // Copying a whole state is slow on any disk.
-                let installed = self.guarded(|worker| {
-                    using_disk(true, || worker.install(snapshot)).map_err(|it| to_io_error("", &it))
-                });
-                (installed, done)
+                let _ = done.send(self.install_when_idle(snapshot).await);
             }
-        };
-        // The requester may have shut down in the meantime.
-        let _: Result<(), io::Result<()>> = done.send(result);
+            ApplyRequest::Applied { done } => {
+                let _ = done.send((self.state.applied(), self.state.membership().clone()));
+            }
+            ApplyRequest::Inspect(inspection) => self.inspect(inspection).await,
+            // `flush_if_due` starts these two when the flusher is idle.
+            ApplyRequest::Flush { done } => self.next_flush_waiters.push(done),
+            ApplyRequest::Vacuum { done } => self.vacuum_waiter = Some(done),
+        }
+    }
+
+    /// Applies committed entries, once the memtable has space.
+    async fn apply_entries(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        while self.is_full() && self.flusher.is_running() {
+            self.wait_for_flush().await;
+        }
+        #[cfg(madsim)]
+        crate::runtime::sim_cost::apply(
+            entries.iter().map(|(entry, _)| crate::types::weight(entry)).sum(),
+        )
+        .await;
+
+        // Apply reads one key at a time, so read the keys that are not in memory concurrently.
+        let missing = missing_keys(&self.shared, &entries);
+        for (key, record) in prefetch(self.shared.clone(), missing).await {
+            self.state.prefetched.insert(key, record);
+        }
+
+        let is_slow = self.shared.latency.is_slow();
+        let started = Instant::now();
+        let applied = self.guarded(|worker| using_disk(is_slow, || worker.apply(entries)));
+        let micros = started.elapsed().as_micros() as u64;
+        self.shared.apply_micros.fetch_add(micros, Ordering::Relaxed);
+        self.state.prefetched = Memtable::default();
+
+        // A full memtable stalls apply, so stop throttling the flush well before the memtable fills
+        // up.
+        let is_half_full = self.state.unwritten_bytes() >= self.memtable_bytes_max / 2;
+        if is_half_full && !self.flusher.is_spilling() {
+            self.flusher.boost();
+        }
+        applied
+    }
+
+    /// Installs a snapshot, once the flusher no longer uses the old file.
+    async fn install_when_idle(&mut self, snapshot: Snapshot) -> io::Result<()> {
+        while self.flusher.is_running() {
+            self.wait_for_flush().await;
+        }
+        // Copying a whole state is slow on any disk.
+        self.guarded(|worker| {
+            using_disk(true, || worker.install(snapshot)).map_err(|error| to_io_error("", &error))
+        })
     }
 
     /// Runs an inspection, and pauses for as long as it asks. A failed replica drops the reply
@@ -158,11 +184,13 @@ impl ApplyWorker {
         snapshots.adopt(snapshot)?;
         snapshot_due.made(snapshot_due.started());
         state.pins = snapshots.pins();
+
         let mut next = LiveState::new(&state, snapshots.last(), &self.state.memory);
         next.latency = self.shared.latency.clone();
         self.state = BufferedState::new(&mut state, live.clone())?;
         self.state.cache = next.cache.clone();
         *live.lock() = next;
+
         self.shared.changed.notify_one();
         self.shared.locks_changed.notify_waiters();
         self.shared.close_idle();
@@ -181,6 +209,7 @@ impl ApplyWorker {
             self.flush();
             self.finish_task().await;
         }
+
         let Self { shared, state, flusher, verifier, alive, .. } = self;
         shared.verifications.abort();
         verifier.stop().await;
@@ -214,19 +243,23 @@ impl ApplyWorker {
     /// Starts a flush if one is due or a request is waiting for one, unless the
     /// flusher is busy. Otherwise starts a vacuum or a spill if one is due.
     fn flush_if_due(&mut self) {
-        let is_due = self.is_full()
-            || self.state.is_slow_to_reapply()
-            || !self.next_flush_waiters.is_empty();
         if self.flusher.is_running() {
             return;
         }
+        let is_due = self.is_full()
+            || self.state.is_slow_to_reapply()
+            || !self.next_flush_waiters.is_empty();
         if is_due {
-            let failed = self.shared.failed().map(io::Error::other);
-            if failed.is_none() && self.is_ahead() {
+            if let Some(failed) = self.shared.failed() {
+                respond(&mut self.next_flush_waiters, &Err(io::Error::other(failed)));
+            } else if self.is_ahead() {
                 self.flush_waiters.append(&mut self.next_flush_waiters);
-                return self.flush();
+                self.flush();
+                return;
+            } else {
+                // The file already has every applied entry.
+                respond(&mut self.next_flush_waiters, &Ok(()));
             }
-            respond(&mut self.next_flush_waiters, &failed.map_or(Ok(()), Err));
         }
         self.vacuum_if_requested();
         self.spill_if_due();
@@ -236,8 +269,9 @@ impl ApplyWorker {
         let mut flush = self.state.flush();
         if self.shared.latency.is_slow() && self.state.file_bytes > SMALL_STATE_BYTES {
             let shared = self.shared.clone();
-            let read = move |keys| drop(block_on(prefetch(shared.clone(), keys)));
-            flush.read_ahead = Some(Box::new(read));
+            // The records are not needed. Reading them concurrently caches the pages to update.
+            flush.read_ahead =
+                Some(Box::new(move |keys| drop(block_on(prefetch(shared.clone(), keys)))));
         }
         self.flusher.flush(flush);
     }
@@ -296,7 +330,24 @@ impl ApplyWorker {
 
     /// Handles the result of a flush or other file operation.
     fn flushed(&mut self, ended: io::Result<FileResult>) {
-        let result = ended.and_then(|ended| match ended {
+        let result = ended.and_then(|ended| self.publish(ended));
+        if self.flusher.is_running() {
+            // The old file has yet to be deleted.
+            return;
+        }
+        self.copying = None;
+        let bytes = self.flusher.bytes();
+        self.shared.live.lock().bytes = bytes;
+        self.state.file_bytes = bytes.pages;
+        if let Err(error) = &result {
+            self.shared.fail(error);
+        }
+        respond(&mut self.flush_waiters, &result);
+    }
+
+    /// Makes the effect of a file operation visible to readers, and frees what it has replaced.
+    fn publish(&mut self, ended: FileResult) -> io::Result<()> {
+        match ended {
             FileResult::Flushed(flush) => {
                 self.shared.live.lock().end_flush(flush.progress.applied);
                 self.flusher.free(flush);
@@ -318,19 +369,7 @@ impl ApplyWorker {
                 self.flusher.remove(old);
                 Ok(())
             }
-        });
-        if self.flusher.is_running() {
-            // The old file has yet to be deleted.
-            return;
         }
-        self.copying = None;
-        let bytes = self.flusher.bytes();
-        self.shared.live.lock().bytes = bytes;
-        self.state.file_bytes = bytes.pages;
-        if let Err(error) = &result {
-            self.shared.fail(error);
-        }
-        respond(&mut self.flush_waiters, &result);
     }
 }
 

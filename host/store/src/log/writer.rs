@@ -32,7 +32,7 @@ use super::manifest::ShardManifest;
 use super::request::LogRequest;
 use super::segment::Cleanup;
 use super::segment_set::SegmentSet;
-use super::tail::{ShardTail, cost};
+use super::tail::cost;
 use crate::error::StoreError;
 use crate::limits::{JOURNAL_BYTES, LOG_REQUESTS_MAX, THROTTLE_TICK};
 use crate::runtime::{Worker, worker_timeout};
@@ -67,35 +67,64 @@ pub struct LogWriter {
     pub delay: crate::runtime::Delay,
 }
 
+/// Whether more requests can follow those that the writer has received.
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Open,
+    Closing,
+}
+
+impl Stage {
+    /// Only a closed queue returns no requests.
+    fn after_receiving(requests: usize) -> Self {
+        if requests > 0 { Self::Open } else { Self::Closing }
+    }
+}
+
 impl LogWriter {
     /// Serves requests until the log is closed or every handle is gone.
     pub async fn run(mut self, failure: Failure) {
         let mut requests = Vec::with_capacity(LOG_REQUESTS_MAX);
-        let mut open = true;
-        while open {
-            open = self.receive(&mut requests).await;
-            open &= !requests.iter().any(|request| matches!(request, LogRequest::Close { .. }));
+        let mut stage = Stage::Open;
+        while stage == Stage::Open {
+            stage = self.receive(&mut requests).await;
+            if requests.iter().any(|request| matches!(request, LogRequest::Close { .. })) {
+                stage = Stage::Closing;
+            }
             #[cfg(madsim)]
             self.delay.pass().await;
             let appended = requests.iter().map(appended_bytes).sum();
             self.throttle.credit(appended);
+
+            // There are no requests if the writer woke only for a rewrite step.
             let mut result = Ok(());
-            if !requests.is_empty() || !open {
+            if !requests.is_empty() || stage == Stage::Closing {
                 let started = Instant::now();
-                result = guarded(&failure, || self.write_durably(&mut requests, !open));
+                result = guarded(&failure, || self.write_durably(&mut requests, stage));
                 self.commits.lock().count(started.elapsed().as_micros() as u64);
             }
             if result.is_ok() {
-                requests.iter().for_each(LogRequest::record_written);
+                for request in &requests {
+                    request.record_written();
+                }
             }
             // Respond in reverse order, which openraft permits. Acknowledging the last append
             // implicitly acknowledges the earlier appends, so openraft wakes once and commits them
             // all together.
-            requests.drain(..).rev().for_each(|request| request.respond(&result));
-            if open && guarded(&failure, || self.maintain(appended)).is_err() {
+            for request in requests.drain(..).rev() {
+                request.respond(&result);
+            }
+
+            if stage == Stage::Open && guarded(&failure, || self.maintain(appended)).is_err() {
+                // A failed log must not keep waking for rewrite steps.
                 self.segments.sparse = None;
             }
         }
+        self.close(&failure).await;
+    }
+
+    /// Stops the cleaner and closes the files.
+    async fn close(self, failure: &Failure) {
         drop(self.requests);
         if failure.get().is_none() {
             // The log was closed cleanly, so startup will not read the journal.
@@ -103,26 +132,30 @@ impl LogWriter {
         }
         drop(self.segments.cleaner);
         self.cleaner.join().await;
-        for segment in self.segments.sealed.values().map(|it| &it.0).chain([&self.segments.active])
-        {
+        let sealed = self.segments.sealed.values().map(|sealed| &sealed.0);
+        for segment in sealed.chain([&self.segments.active]) {
             // After an error, the next startup recovers the file as it would after a crash.
             let _ = segment.close();
         }
     }
 
-    /// Receives all pending requests, waiting for a request if there is no other work. Returns
-    /// false if the queue is closed.
-    async fn receive(&mut self, requests: &mut Vec<LogRequest>) -> bool {
+    /// Receives all pending requests, waiting for a request if there is no other work.
+    async fn receive(&mut self, requests: &mut Vec<LogRequest>) -> Stage {
         let mut receive = pin!(self.requests.recv_many(requests, LOG_REQUESTS_MAX));
         if self.segments.sparse.is_none() {
-            return receive.await > 0;
+            return Stage::after_receiving(receive.await);
         }
+
+        // A segment has to be rewritten, so wait only until the next step may run.
         while self.segments.rewritable().is_none() || !self.throttle.is_granted(self.reservation) {
             if let Some(received) = worker_timeout(THROTTLE_TICK, receive.as_mut()).await {
-                return received > 0;
+                return Stage::after_receiving(received);
             }
         }
-        receive.now_or_never().is_none_or(|received| received > 0)
+        match receive.now_or_never() {
+            Some(received) => Stage::after_receiving(received),
+            None => Stage::Open,
+        }
     }
 
     /// Performs a rewrite step and a segment rollover, if they are due. A step moves at least as
@@ -142,19 +175,29 @@ impl LogWriter {
     fn write_durably(
         &mut self,
         requests: &mut Vec<LogRequest>,
-        is_last: bool,
+        stage: Stage,
     ) -> Result<(), StoreError> {
-        if !is_last && !self.system_has_committed() && self.write_to_journal(requests)? {
-            requests.iter_mut().rev().for_each(LogRequest::acknowledge_journaled);
+        let may_journal = stage == Stage::Open && !self.system_has_committed();
+        if may_journal && self.write_to_journal(requests)? {
+            for request in requests.iter_mut().rev() {
+                request.acknowledge_journaled();
+            }
             self.journaled.append(requests);
             return Ok(());
         }
+
+        // The journaled appends precede these requests, so they go first in the same transaction.
         if !self.journaled.is_empty() {
             requests.splice(..0, self.journaled.drain(..));
             self.journal.restart();
         }
-        self.segments.header.journal = (!is_last).then(|| self.journal.mark());
-        requests.iter().for_each(|request| self.stage(request));
+        self.segments.header.journal = match stage {
+            Stage::Open => Some(self.journal.mark()),
+            Stage::Closing => None,
+        };
+        for request in requests.iter() {
+            self.add_to_commit(request);
+        }
         for (shard, committed) in self.unsaved_committed(requests) {
             self.segments.manifest(shard).committed = committed;
         }
@@ -173,22 +216,31 @@ impl LogWriter {
     /// Writes the requests to the journal if they are all appends and there is enough space.
     /// Returns true if they were written.
     fn write_to_journal(&mut self, requests: &[LogRequest]) -> Result<bool, StoreError> {
-        let appends: Option<Vec<_>> = requests.iter().map(LogRequest::for_journal).collect();
-        let Some(appends) = appends.filter(|appends| !appends.is_empty()) else { return Ok(false) };
-        let entries = || {
-            appends.iter().flat_map(|(shard, entries)| entries.iter().map(|entry| (*shard, entry)))
-        };
-        let bytes: usize = entries().map(|(_, entry)| cost(entry)).sum();
-        let failed = |error| log_error("writing", self.segments.directory.path(), error);
-        Ok(bytes <= JOURNAL_RECORD_BYTES_MAX && self.journal.append(entries()).map_err(failed)?)
+        let mut appends = Vec::with_capacity(requests.len());
+        let mut bytes = 0;
+        for request in requests {
+            let Some((shard, entries)) = request.for_journal() else { return Ok(false) };
+            bytes += entries.iter().map(cost).sum::<usize>();
+            appends.push((shard, entries));
+        }
+        if appends.is_empty() || bytes > JOURNAL_RECORD_BYTES_MAX {
+            return Ok(false);
+        }
+
+        let entries =
+            appends.iter().flat_map(|(shard, entries)| entries.iter().map(|entry| (*shard, entry)));
+        let written = self.journal.append(entries);
+        written.map_err(|error| log_error("writing", self.segments.directory.path(), error))
     }
 
     /// Adds a request's changes to the next commit.
-    fn stage(&mut self, request: &LogRequest) {
+    fn add_to_commit(&mut self, request: &LogRequest) {
         let segments = &mut self.segments;
         match request {
             LogRequest::Append { tail, entries, .. } => {
-                entries.iter().for_each(|entry| segments.append(tail.shard, entry.clone()));
+                for entry in entries.iter() {
+                    segments.append(tail.shard, entry.clone());
+                }
             }
             LogRequest::Vote { tail, vote, .. } => segments.manifest(tail.shard).vote = Some(*vote),
             LogRequest::Truncate { tail, from, .. } => {
@@ -232,18 +284,20 @@ impl LogWriter {
                 written.insert(tail.shard, *append);
             }
         }
-        let unsaved = |tail: &ShardTail| {
+
+        let mut unsaved = vec![];
+        for tail in self.segments.shards.lock().values() {
             let mut memory = tail.memory.lock();
             let written = written.get(&tail.shard).copied().unwrap_or_default();
             if !memory.committed_unsaved || !memory.is_committed_written(written) {
-                return None;
+                continue;
             }
             memory.committed_unsaved = false;
             let committed =
                 if is_injected(Bug::ApplyBeforeCommit) { memory.last() } else { memory.committed };
-            Some((tail.shard, committed))
-        };
-        self.segments.shards.lock().values().filter_map(unsaved).collect()
+            unsaved.push((tail.shard, committed));
+        }
+        unsaved
     }
 }
 
