@@ -61,6 +61,10 @@ pub enum ReadAt {
     /// Any replica can serve the read.
     Stale(Duration),
     /// One snapshot of the current state for a whole scan. Equivalent to `Latest` in other reads.
+    ///
+    /// A key scan pins a view on each shard, which is a point in the strict serial order. A table
+    /// scan instead reads as of [`Time`](Self::Time) with the present time, which orders commits by
+    /// their timestamps and needs the change log.
     Snapshot,
     /// The state as of a revision. Revisions are per shard, so the read must not span shards.
     Revision(Revision),

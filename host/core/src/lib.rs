@@ -26,7 +26,7 @@
 //! - `two_phase`: the steps, decisions and locks of cross-shard transactions
 //! - `state`: a shard's state, including its in-memory parts
 //! - `entry`: log entries, their commands and their outcomes
-//! - `export`: what a shard sends to others when the shard count changes
+//! - `reshard_export`: what a shard sends to others when the shard count changes
 //! - `apply`: the only function that changes a shard's state; also runs queries
 //! - `cross_shard`: the state machines that drive cross-shard transactions
 //!
@@ -112,6 +112,6 @@ pub mod function;
 pub mod two_phase;
 pub mod state;
 pub mod entry;
-pub mod export;
+pub mod reshard_export;
 pub mod apply;
 pub mod cross_shard;

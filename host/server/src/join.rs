@@ -36,8 +36,8 @@ pub async fn init(
     let directory = Directory::open(dir)?;
     directory.ensure_unused()?;
     let bound = BoundServer::bind(directory, listen_config).await?;
-    let is_founded = become_bootstrap_node(&bound, shards, factor);
-    let server = serve(unless_failed(bound, is_founded).await?).await?;
+    let bootstrapped = become_bootstrap_node(&bound, shards, factor);
+    let server = serve(unless_failed(bound, bootstrapped).await?).await?;
     server.node().wait_until_ready().await;
     Ok(server)
 }
@@ -68,8 +68,8 @@ async fn init_restoring(dir: &Path, shards: u16, factor: u8) -> Result<Server, S
     directory.clear_half_restored()?;
     directory.ensure_unused()?;
     let bound = BoundServer::bind(directory, ListenConfig::default()).await?.to_be_restored();
-    let is_founded = become_bootstrap_node(&bound, shards, factor);
-    let server = unless_failed(bound, is_founded).await?.start(Timing::default()).await?;
+    let bootstrapped = become_bootstrap_node(&bound, shards, factor);
+    let server = unless_failed(bound, bootstrapped).await?.start(Timing::default()).await?;
     let server = initialize(server).await?;
     server.node().wait_until_ready().await;
     Ok(server)
@@ -131,8 +131,8 @@ pub async fn join(
     let client = Client::connect_with(ticket, options).await?;
     let enter = async {
         let bound = BoundServer::bind(directory, listen_config).await?;
-        let is_member = become_member(&bound, &client, ticket, replaced).await;
-        unless_failed(bound, is_member).await
+        let admitted = become_member(&bound, &client, ticket, replaced).await;
+        unless_failed(bound, admitted).await
     };
     let joined = enter.await;
     client.close().await;

@@ -22,12 +22,12 @@ use crate::bug::{Bug, is_injected};
 use crate::change::{Cause, ChangeSet};
 use crate::codec::encode;
 use crate::entry::{Aliases, Outcome, ReshardStep, SentPage};
-use crate::export::{ExportPage, lease_target};
 use crate::function::Functions;
 use crate::ids::{LeaseId, Revision, Timestamp};
 use crate::key::{Key, KeyRange};
 use crate::placement::{LayoutChange, ShardLayout};
 use crate::refusal::Refusal;
+use crate::reshard_export::{ExportPage, lease_target};
 use crate::state::{
     Header, Internal, Job, Ownership, ReshardStage, Resharding, Resident, State, put_derived,
 };

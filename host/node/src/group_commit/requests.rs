@@ -391,7 +391,8 @@ impl<'a> Requests<'a> {
     async fn outlast(&self, shard: ShardId, by: TxnId) -> Result<(), ErrorReply> {
         while u128::from(self.replica.now().since(by.started)) >= RESERVE_WAIT.as_millis() {
             self.check_time(&format!("transaction {by} is still in progress on {shard}"))?;
-            let reply = self.ask(shard, LeaderRequest::View(ViewStep::Unlock(by))).await?;
+            let reply =
+                self.ask(shard, LeaderRequest::View(ViewStep::AwaitTransaction(by))).await?;
             if matches!(reply, LeaderReply::View { response: ViewReply::Done, .. }) {
                 break;
             }

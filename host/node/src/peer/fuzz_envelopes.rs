@@ -96,7 +96,10 @@ fn envelopes() -> Vec<Envelope> {
             Default::default(),
             LeaderRequest::View(ViewStep::Pin(view, KeyRange::prefix("k"), Default::default())),
         ),
-        PeerMessage::Leader(Default::default(), LeaderRequest::View(ViewStep::Unlock(txn))),
+        PeerMessage::Leader(
+            Default::default(),
+            LeaderRequest::View(ViewStep::AwaitTransaction(txn)),
+        ),
     ];
     let envelope = |message| Envelope { cluster: 7, shard: ShardId::new(0), message };
     messages.into_iter().map(envelope).collect()

@@ -147,8 +147,10 @@ pub enum ViewStep {
     Confirm(ViewId),
     /// The view will not be opened, or is not needed any more.
     Close(ViewId),
-    /// Wait for a transaction to finish.
-    Unlock(TxnId),
+    /// Wait until a transaction has released its locks. This changes nothing, and a cross-shard
+    /// call that is blocked by an overdue transaction also uses it.
+    #[serde(rename = "Unlock")]
+    AwaitTransaction(TxnId),
     /// Like `Close`, but keep the hold, because another attempt follows.
     Unpin(ViewId),
 }

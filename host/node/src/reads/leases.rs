@@ -1,6 +1,6 @@
 //! Handlers for lease queries.
 //!
-//! Guarantees linearizable responses. Out of scope: lease expiry (`functions/expiry.rs`).
+//! Guarantees linearizable responses. Out of scope: lease expiry (`expiry.rs`).
 
 use aspen_core::ids::{LeaseId, ShardId};
 use aspen_core::limits::SCAN_ENTRIES_MAX;

@@ -65,7 +65,7 @@ pub async fn run_view_step(
             close(attempts, replica, view);
             Ok(ViewReply::Done)
         }
-        ViewStep::Unlock(txn) => {
+        ViewStep::AwaitTransaction(txn) => {
             let wait = node.timing().allow(LOCKED_WAIT / 4, OPERATION_ROUND_TRIPS);
             let is_free = unlocked(node, replica, txn, Instant::now() + wait).await;
             Ok(if is_free { ViewReply::Done } else { ViewReply::Locked(txn) })

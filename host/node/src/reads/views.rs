@@ -158,7 +158,7 @@ async fn open_all_shards(
             }
             ViewFailure::LeaderChanged => "shard leadership changed".to_string(),
             ViewFailure::Locked(shard, by) => {
-                let unlock = LeaderRequest::View(ViewStep::Unlock(by));
+                let unlock = LeaderRequest::View(ViewStep::AwaitTransaction(by));
                 // The next attempt will show whether the transaction has finished.
                 let _: Option<LeaderReply> =
                     send_to_leader(node, shard, unlock, VIEW_STEP_WAIT).await;

@@ -2,7 +2,7 @@
 //!
 //! Guarantees that progress is recorded only after the targets have stored what it covers. All of
 //! it is replicated, so any leader can continue, and two that overlap do no harm. Out of scope:
-//! what to send (`aspen_core::export`), and when (`driver.rs`).
+//! what to send (`aspen_core::reshard_export`), and when (`driver.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use std::sync::Arc;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::entry::{Aliases, Command, Outcome, ReshardStep, SentPage, UploadPart};
-use aspen_core::export::{self, Export};
 use aspen_core::ids::{ComponentHash, Revision, ShardId};
 use aspen_core::key::Key;
 use aspen_core::limits::{COMPONENTS_MAX, UPLOAD_PART_BYTES_MAX};
 use aspen_core::placement::LayoutChange;
+use aspen_core::reshard_export::{self, Export};
 use aspen_core::state::Header;
 use aspen_core::view::HostError;
 use aspen_protocol::request::Resharding;
@@ -70,7 +70,8 @@ pub async fn status(
             keys: header.keys,
             bytes,
             leases: leases.len() as u64,
-            split_lease: plan.and_then(|change| export::split_lease(leases, &change, shard)),
+            split_lease: plan
+                .and_then(|change| reshard_export::split_lease(leases, &change, shard)),
             progress: header.reshard,
         })
     });
@@ -200,11 +201,11 @@ impl Source<'_> {
             if !change.is_source(shard) {
                 return Ok((header, None, is_counted, vec![], vec![]));
             }
-            let split = export::split_lease(&resident.leases, &change, shard);
-            let settings = export::settings(resident, &header, &change);
+            let split = reshard_export::split_lease(&resident.leases, &change, shard);
+            let settings = reshard_export::settings(resident, &header, &change);
             let is_stale = sealed_by.is_some() && is_injected(Bug::StaleAliases);
             let is_first = shard == ShardId::new(0) && !is_stale;
-            let aliases = if is_first { export::aliases(view, &header)? } else { vec![] };
+            let aliases = if is_first { reshard_export::aliases(view, &header)? } else { vec![] };
             Ok((header, split, is_counted, settings, aliases))
         });
         let (header, split, is_counted, settings, aliases) = read.await.map_err(self.failed())?;
