@@ -8,6 +8,7 @@ mod routing;
 mod table_keys;
 mod reshard;
 mod map;
+mod invariants;
 mod zones;
 mod balance;
 mod change;

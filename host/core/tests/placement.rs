@@ -38,6 +38,7 @@ fn arrive(placement: &mut Placement) {
         placement.arrived(ShardId::new(shard as u16), &target);
     }
     placement.remove_drained();
+    placement.assert_valid();
 }
 
 fn spread(counts: &BTreeMap<NodeId, usize>) -> usize {

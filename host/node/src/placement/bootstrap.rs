@@ -38,6 +38,7 @@ pub async fn create_group(
 
 /// Writes the map and the protocol version of a new cluster, unless they have already been written.
 pub async fn bootstrap_map(node: Weak<LocalNode>, placement: Placement) {
+    placement.assert_valid();
     loop {
         let Some(now) = node.upgrade() else { return };
         let write = |stored: &mut Placement, also: &mut Vec<_>| {

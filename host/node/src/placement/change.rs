@@ -149,6 +149,7 @@ pub async fn change(
         }
         let before = placement.clone();
         let added = placement.change(&change, &alive).map_err(refusal)?;
+        placement.assert_follows(&before);
         if let Some(name) = &invitation {
             also.push(use_invitation(name, values.read(name, reads)?, added)?);
         }

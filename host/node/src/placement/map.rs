@@ -54,8 +54,15 @@ pub async fn update(
     node: &LocalNode,
     change: impl Fn(&mut Placement) -> Result<bool, ErrorReply>,
 ) -> Result<Arc<PlacementMap>, ErrorReply> {
-    let SystemValue { epoch, value: placement } =
-        system::update(node, PLACEMENT_KEY, change).await?;
+    let updated = system::update(node, PLACEMENT_KEY, |placement: &mut Placement| {
+        let before = placement.clone();
+        let is_changed = change(placement)?;
+        if is_changed {
+            placement.assert_follows(&before);
+        }
+        Ok(is_changed)
+    });
+    let SystemValue { epoch, value: placement } = updated.await?;
     Ok(Arc::new(PlacementMap { epoch, placement }))
 }
 

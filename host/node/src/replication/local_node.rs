@@ -188,6 +188,7 @@ impl LocalNode {
     pub fn set_map(&self, map: PlacementMap) {
         let previous = self.map();
         assert!(map.epoch > previous.epoch, "map epoch {} follows {}", map.epoch, previous.epoch);
+        map.placement.assert_follows(&previous.placement);
         if !map.placement.nodes.keys().eq(previous.placement.nodes.keys()) {
             let nodes = Vec::from_iter(map.placement.nodes.keys().map(NodeId::to_string));
             tracing::info!(epoch = map.epoch, "the cluster's nodes are [{}]", nodes.join(" "));
