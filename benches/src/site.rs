@@ -64,7 +64,12 @@ pub fn aspen() -> Result<PathBuf, Failure> {
 
 /// Builds an example from this binary's own revision.
 pub fn example(name: &str) -> Result<Vec<u8>, Failure> {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").join(name);
+    guest(&format!("examples/{name}"))
+}
+
+/// Builds the function in a directory of this binary's own revision.
+pub fn guest(directory: &str) -> Result<Vec<u8>, Failure> {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(directory);
     Ok(aspen_toolchain::build::build(&source, &Default::default())?.component)
 }
 

@@ -1,11 +1,11 @@
-//! Builds the example components once per nextest run, or once per test process without nextest.
+//! Builds the examples and fixtures once per nextest run, or once per process without nextest.
 //!
 //! Uses the same code as `aspen build`. Cargo's lock makes building safe in concurrent test
 //! processes. The target directory is `target/guests`.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
@@ -14,7 +14,14 @@ use bytes::Bytes;
 
 static BUILT: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
-/// Returns the component built from `examples/NAME`.
+/// Returns the directory of a guest: the fixture `tests/guests/NAME`, or else `examples/NAME`.
+pub fn source(name: &str) -> PathBuf {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let fixture = tests.join("guests").join(name);
+    if fixture.join("Cargo.toml").exists() { fixture } else { tests.join("../examples").join(name) }
+}
+
+/// Returns the component built from the guest in [`source`].
 ///
 /// # Panics
 /// Panics if the build fails. The message lists the tools to install.
@@ -49,7 +56,7 @@ fn build_once(name: &str) -> Vec<u8> {
     {
         return component.to_vec();
     }
-    let component = match build(&root.join("examples").join(name), &BuildOptions::default()) {
+    let component = match build(&source(name), &BuildOptions::default()) {
         Ok(built) => built.component,
         Err(error) => panic!("cannot build {name}: {error}"),
     };

@@ -12,7 +12,7 @@ use aspen_toolchain::client_gen::interface::Interface;
 use aspen_toolchain::client_gen::{Language, Options, from_manifest, from_path};
 
 fn wit(example: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").join(example).join("wit")
+    aspen_tests::guests::source(example).join("wit")
 }
 
 fn named(name: &str) -> Options {

@@ -13,7 +13,7 @@ use aspen_functions::{CodeCache, Options, STACK_BYTES, WasmFunctions};
 use bytes::Bytes;
 
 use crate::scenarios::results::{self, report};
-use crate::site::example;
+use crate::site::{example, guest};
 use crate::workload::Failure;
 
 const ACCOUNTS: u64 = 10_000;
@@ -23,7 +23,7 @@ const ROUNDS: usize = 9;
 /// Measures `bank` calls against in-memory state on one thread, as in the apply loop.
 pub fn measure() -> Result<(), Failure> {
     println!("\none call in apply (state in memory, one thread)");
-    let [bank, echo] = [example("bank")?, example("echo")?].map(Bytes::from);
+    let [bank, echo] = [example("bank")?, guest("tests/guests/echo")?].map(Bytes::from);
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     let measured = thread.spawn(move || run(&bank, &echo).map_err(|error| error.to_string()))?;
     Ok(measured.join().map_err(|_| "the measuring thread failed")??)

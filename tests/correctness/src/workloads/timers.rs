@@ -1,4 +1,4 @@
-//! Timers of `examples/probe`, which appends each change and each run to a key with the timer's
+//! Timers of `tests/guests/probe`, which appends each change and each run to a key with the timer's
 //! name. These lines are replayed on a model of one timer.
 
 use std::collections::BTreeMap;

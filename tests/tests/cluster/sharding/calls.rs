@@ -17,7 +17,7 @@ use futures::future::{join, join_all};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
-// Operations of `run` in examples/crossing.
+// Operations of `run` in tests/guests/crossing.
 const GET: u32 = 0;
 const ADD: u32 = 1;
 const ADD_INDIRECT: u32 = 7;
