@@ -57,10 +57,10 @@ endif
 
 ##   golden       regenerate the golden files and the reference pages; review the diff
 golden: guest-toolchain
-	UPDATE_GOLDEN=1 $(CARGO) test $(FLAGS) --test formats -- --nocapture golden_sets
-	UPDATE_GOLDEN=1 $(CARGO) test $(FLAGS) --test golden fresh_instances
-	UPDATE_GOLDEN=1 $(CARGO) test $(FLAGS) --test scripts --test client_gen
-	UPDATE_GOLDEN=1 $(CARGO) test $(FLAGS) --test cli --test lint reference::
+	UPDATE_GOLDEN=1 $(CARGO) test $(FLAGS) --test integration -- --nocapture golden_sets
+	UPDATE_GOLDEN=1 $(CARGO) test $(FLAGS) --test integration match_on_fresh_instances
+	UPDATE_GOLDEN=1 $(CARGO) test $(FLAGS) --test integration -- scripts:: client_gen::
+	UPDATE_GOLDEN=1 $(CARGO) test $(FLAGS) --test cli --test integration reference::
 
 ##
 ## On Linux, as root:

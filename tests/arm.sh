@@ -15,5 +15,5 @@ rustc --version
 qemu-aarch64 --version | sed 1q
 # QEMU needs gigabytes to track the address space of each engine, so only one runs at a time.
 cargo test --locked --no-fail-fast --target $target --target-dir target/arm \
-  --package aspen-functions --test golden \
-  --package aspen-core --test apply --test state_hash --test route -- --test-threads 1 "$@"
+  --package aspen-functions --package aspen-core --test integration \
+  -- --test-threads 1 golden:: apply:: state_hash:: route:: "$@"

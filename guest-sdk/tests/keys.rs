@@ -1,14 +1,6 @@
 //! Tests composite key ordering, canonical encoding and tags, using random parts and the
 //! specification's vectors.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-#![cfg(not(target_arch = "wasm32"))]
-
 use aspen_guest::keys::{Key, KeyError, Parts};
 use proptest::prelude::*;
 

@@ -2,9 +2,6 @@
 //!
 //! The test vectors run against a component: see `tests/system/tests/languages/rust`.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by a panic, also in its helper functions")]
-#![cfg(not(target_arch = "wasm32"))]
-
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::net::Ipv4Addr;

@@ -1,7 +1,5 @@
 //! Tables in the Rust SDK: the derived schema, the vectors that all SDKs share, and selections.
 
-#![allow(clippy::unwrap_used, reason = "test helpers fail by panicking")]
-
 use std::collections::BTreeMap;
 
 use aspen_guest::table::{Bytes, TableErrorKind};

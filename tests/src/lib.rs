@@ -3,22 +3,18 @@
 //! The tests themselves are in `tests/tests`, one file or directory for each area.
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `fuzz`, `guests`, `share`, `sweep`, `tables`, `tamper`, `typed`: standalone inputs and tools
+//! - `guests`, `sweep`, `tables`, `tamper`, `typed`: standalone inputs and tools
 //! - `history`: recording the reads and writes of clients, and checking them for strict
 //!   serializability
 //! - `hostile`: arbitrary well-formed requests from an authenticated client
 //! - `cluster`, `lone_node`, `load`: real in-process clusters and load generation
-//! - `script`: golden scripts for the semantics of `aspen-core`
 //! - `sim`: whole clusters in the deterministic simulator
 
 // The simulator's runtime is a drop-in replacement for tokio.
 #[cfg(madsim)]
 extern crate madsim_tokio as tokio;
 
-#[cfg(not(madsim))]
-pub mod fuzz;
 pub mod guests;
-pub mod share;
 #[cfg(madsim)]
 pub mod sweep;
 pub mod tables;
@@ -37,9 +33,6 @@ pub mod cluster;
 pub mod lone_node;
 #[cfg(not(madsim))]
 pub mod load;
-
-#[cfg(not(madsim))]
-pub mod script;
 
 #[cfg(madsim)]
 pub mod sim;

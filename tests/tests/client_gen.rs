@@ -1,7 +1,5 @@
 //! The output of `aspen function client-gen`: generated modules and errors.
 
-#![cfg(not(madsim))]
-
 use std::path::{Path, PathBuf};
 
 use aspen_core::function::{Field, FunctionSignature, Manifest, Type};

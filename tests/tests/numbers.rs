@@ -6,8 +6,6 @@
 //! they occur, so pages can be rewritten; new wording for a limit needs a new phrase here. Out of
 //! scope: measured results, and CHANGELOG.md, which describes earlier versions.
 
-#![cfg(not(madsim))]
-
 use std::path::{Path, PathBuf};
 
 use aspen_core::limits::*;

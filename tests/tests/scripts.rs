@@ -3,11 +3,9 @@
 //! `make golden` rewrites the outputs; review the diff
 //! before committing.
 
-#![cfg(not(madsim))]
-
 use std::path::{Path, PathBuf};
 
-use aspen_tests::script::run;
+use crate::script::run;
 
 /// The directories of `tests/scripts`, each with a test of its own below.
 const AREAS: [&str; 8] =

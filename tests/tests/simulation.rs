@@ -1,7 +1,7 @@
 //! Simulation tests: seed sweeps, regressions and injected bugs.
 //!
 //! Each run covers a subset of the seeds and bugs, which rotates with every Git commit, and prints
-//! the command to reproduce it (`aspen_tests::share`). Each seed runs in its own `aspen-sim`
+//! the command to reproduce it (`aspen_fuzz::share`). Each seed runs in its own `aspen-sim`
 //! process. In a normal build this file is empty.
 //!
 //! Run with `make sim`, or use `make test-all` to cover
@@ -20,7 +20,7 @@ use std::process::Command;
 use std::sync::Once;
 
 use aspen_core::bug::Bug;
-use aspen_tests::share::Share;
+use aspen_fuzz::share::Share;
 use aspen_tests::sweep::{Run, Sweep, SweepReport, headline, prepare, scratch};
 
 const SIM: &str = env!("CARGO_BIN_EXE_aspen-sim");

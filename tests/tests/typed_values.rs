@@ -1,7 +1,5 @@
 //! Every kind of type round-trips through the wire format, and type mismatches are detected.
 
-#![cfg(not(madsim))]
-
 use std::convert::Infallible;
 use std::fmt::Debug;
 

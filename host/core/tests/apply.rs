@@ -1,14 +1,6 @@
 //! One test for each rule of `apply`, using the model and native functions.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod shard;
-
+use crate::shard::{Native, Shard, call, delete, key, read, request, set, value_of, versions};
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Entry, Outcome, Upload};
@@ -24,7 +16,6 @@ use aspen_core::state::{Header, State};
 use aspen_core::transaction::{Actual, Expectation, Transact, WriteOp};
 use aspen_core::val::encode_vals;
 use aspen_core::view::{Components, View};
-use shard::{Native, Shard, call, delete, key, read, request, set, value_of, versions};
 
 #[test]
 fn every_write_increments_version_and_revision() {

@@ -2,15 +2,7 @@
 //!
 //! The `shard` fixture already checks that each entry's change sets match its state transition.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod shard;
-
+use crate::shard::{Shard, call, delete, key, set, value_of};
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, ComponentRef, LeaseId, Revision, ShardId, Timestamp, TxnId};
@@ -18,7 +10,6 @@ use aspen_core::limits::{LEASE_KEYS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX};
 use aspen_core::state::{FirstRun, NewTimer, Retention, State, TimerQueue};
 use aspen_core::transaction::{Expiry, Operation, Transact, WriteOp};
 use aspen_core::two_phase::Prepare;
-use shard::{Shard, call, delete, key, set, value_of};
 
 fn changes(shard: &Shard) -> Vec<ChangeSet> {
     shard.model.changes(Revision::default()).cloned().collect()

@@ -1,7 +1,5 @@
 //! Writes to the copies of replicated tables.
 
-#![allow(clippy::unwrap_used, reason = "test helpers fail by panicking")]
-
 use aspen_core::cross_shard::other_copies;
 use aspen_core::ids::ShardId;
 use aspen_core::key::{Key, Value};

@@ -1,18 +1,10 @@
 //! Groups of cross-shard calls. Under every order of their messages, their reservations and a rival
 //! write, with a crash or a duplicate at any step, the result is that of a serial execution.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod cross_shard;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::cross_shard::{Attempt, World, key, requester, router, txn};
 use aspen_core::apply::resolve;
 use aspen_core::cross_shard::{
     Coordinator, CoordinatorReply, CrossShardCall, Fetch, Fetched, Group, GroupView, Member,
@@ -29,7 +21,6 @@ use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::two_phase::{LockSet, Reserve};
 use aspen_core::view::{Alias, Components, HostError, View};
 use bytes::Bytes;
-use cross_shard::{Attempt, World, key, requester, router, txn};
 use proptest::prelude::*;
 
 impl Source for World {

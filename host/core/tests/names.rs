@@ -1,12 +1,5 @@
 //! State machine tests for the lifecycle of components and aliases.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Entry, Outcome, Upload};

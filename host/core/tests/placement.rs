@@ -1,13 +1,6 @@
 //! The placement map is balanced at bootstrap and after each change, preserves quorums, and has
 //! unique ids. Groups tolerate the loss of a zone whenever the nodes allow it.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::ids::{Name, NodeId, ShardId};

@@ -1,21 +1,12 @@
 //! State machine tests for function profiles: a replica stops applying entries if it does not
 //! support the profile.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod shard;
-
 use std::error::Error;
 
+use crate::shard::{NEWEST_PROFILE, Shard, set};
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::ProfileId;
 use aspen_core::state::State;
-use shard::{NEWEST_PROFILE, Shard, set};
 
 #[test]
 fn profile_is_switched_by_an_entry_and_is_part_of_the_digest() {

@@ -1,14 +1,6 @@
 //! State machine tests for the steps of a reshard that arrive late, twice or out of order.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod shard;
-
+use crate::shard::{Shard, key, set, value_of};
 use aspen_core::entry::{Command, Import, Outcome, ReshardStep, Settings};
 use aspen_core::ids::{LayoutId, LeaseId, Revision, ShardId, Timestamp, Version};
 use aspen_core::key::KeyRange;
@@ -17,7 +9,6 @@ use aspen_core::refusal::Refusal;
 use aspen_core::state::{Retention, State};
 use aspen_core::transaction::{Expiry, WriteOp};
 use aspen_core::view::{Record, View};
-use shard::{Shard, key, set, value_of};
 
 const DONE: Outcome = Outcome::Resharded { is_done: true, missing: None };
 const OVER: Outcome = Outcome::Refused(Refusal::ReshardOver);

@@ -3,13 +3,6 @@
 //! Keys are random, so each bound is six standard deviations wide. Even with a uniform mapping, a
 //! test fails about once in several hundred million runs.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
 use aspen_core::placement::{ShardRouter, tag_hash};
 use proptest::prelude::*;
 

@@ -1,14 +1,6 @@
 //! The state hash depends on every part of the state, but not on its history.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod shard;
-
+use crate::shard::{Shard, delete, key, set, value_of};
 use aspen_core::entry::Command;
 use aspen_core::function::Call;
 use aspen_core::ids::{ComponentRef, Name, Revision, ShardId, Timestamp, TxnId, Version};
@@ -17,7 +9,6 @@ use aspen_core::transaction::{Expiry, Operation, Transact, WriteOp};
 use aspen_core::two_phase::Prepare;
 use aspen_core::val::encode_vals;
 use aspen_core::view::{Components, Record, View};
-use shard::{Shard, delete, key, set, value_of};
 
 fn hash_with(view: &dyn View, resident: &Resident, shard: &Shard) -> StateHash {
     hash_state(view, resident, &shard.model.header(), &|_| true).unwrap().unwrap()

@@ -1,15 +1,7 @@
 //! State machine tests for timers: atomicity, rights and limits. `tests/scripts/timers` covers
 //! their timing.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod shard;
-
+use crate::shard::{Shard, key, read, value_of};
 use aspen_core::access::share_of;
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Outcome, RestoredPart};
@@ -22,7 +14,6 @@ use aspen_core::state::*;
 use aspen_core::transaction::{Expectation, Transact};
 use aspen_core::two_phase::Prepare;
 use aspen_core::view::{Record, View};
-use shard::{Shard, key, read, value_of};
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -35,7 +26,7 @@ fn eve(roles: &[&str]) -> CallScope {
 }
 
 fn call(name: &str, function: &str) -> Call {
-    let Command::Call(call) = shard::call(function) else { unreachable!() };
+    let Command::Call(call) = crate::shard::call(function) else { unreachable!() };
     Call { key: key(name), component: "native".parse().unwrap(), scope: eve(&["a", "b"]), ..call }
 }
 

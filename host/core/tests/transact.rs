@@ -1,14 +1,6 @@
 //! The rules of transactions: results, branches, ranges, leases, and their limits.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod shard;
-
+use crate::shard::{Shard, delete, key, read, set, value_of};
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{LeaseId, Revision, Timestamp};
 use aspen_core::key::{Key, KeyRange, Value};
@@ -23,7 +15,6 @@ use aspen_core::transaction::{
     WriteCommand, WriteOp,
 };
 use aspen_core::view::View;
-use shard::{Shard, delete, key, read, set, value_of};
 
 fn results(outcome: Outcome) -> Vec<OperationResult> {
     let Outcome::Committed { results, .. } = outcome else { panic!("{outcome:?}") };
@@ -448,7 +439,10 @@ fn key_may_contain_any_byte() {
 fn only_sets_of_table_keys_may_exceed_the_operation_limit() {
     let rows = |count| (0..count).map(|number| set(&format!("@table/t/row/{number}"), ""));
     let most = aspen_core::limits::BULK_OPS_MAX;
-    assert_eq!(shard::versions(Shard::new().transact(vec![], rows(most).collect())).len(), most);
+    assert_eq!(
+        crate::shard::versions(Shard::new().transact(vec![], rows(most).collect())).len(),
+        most
+    );
     assert!(Transact::writes(rows(most + 1)).check().is_err());
     for other in [set("plain", ""), delete("@table/t/row/0")] {
         assert!(Transact::writes(rows(most - 1).chain([other])).check().is_err());

@@ -1,17 +1,9 @@
 //! Cross-shard transactions. Under every message order, with a crash, loss or duplicate at any
 //! step, the transaction applies exactly once on all shards or on none, and leaves no locks.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod cross_shard;
-
 use std::collections::BTreeSet;
 
+use crate::cross_shard::{Attempt, SHARDS, World, key, router, set, transact, txn};
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::codec::decode;
 use aspen_core::cross_shard::{Action, CoordinatorReply, Event, Split};
@@ -24,7 +16,6 @@ use aspen_core::refusal::Refusal;
 use aspen_core::state::{ResidentChanges, State};
 use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
 use aspen_core::two_phase::{Branch, Decide, Decision, Finish, PartVote, Prepare};
-use cross_shard::{Attempt, SHARDS, World, key, router, set, transact, txn};
 
 /// The faults that may still be injected.
 #[derive(Clone, Copy)]

@@ -1,14 +1,6 @@
 //! Each cross-shard transaction or call has a single outcome, however its attempts finish.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod cross_shard;
-
+use crate::cross_shard::{Attempt, World, key, set, transact};
 use aspen_core::codec::decode;
 use aspen_core::cross_shard::{Action, CoordinatorReply};
 use aspen_core::entry::{Command, Outcome, Upload};
@@ -19,7 +11,6 @@ use aspen_core::state::{Model, State};
 use aspen_core::transaction::{Expectation, Read, WriteOp};
 use aspen_core::two_phase::FunctionRun;
 use bytes::Bytes;
-use cross_shard::{Attempt, World, key, set, transact};
 
 /// The client retries after a slow response. One attempt hits a conflict that is gone by the time
 /// the other prepares. Whichever is logged first determines the outcome of both.

@@ -1,14 +1,6 @@
 //! Multipart uploads are ordered, atomic and private to the client that started them.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod shard;
-
+use crate::shard::{Native, Shard, set};
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Entry, Outcome, UploadPart};
@@ -21,7 +13,6 @@ use aspen_core::refusal::Refusal;
 use aspen_core::state::State;
 use aspen_core::view::Components;
 use bytes::Bytes;
-use shard::{Native, Shard, set};
 
 /// Returns component bytes in the large size class, distinct for each `n`.
 fn large(n: u8) -> Bytes {

@@ -1,12 +1,5 @@
 //! Tests value encoding: every type round-trips, and malicious input is rejected at little cost.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
 use aspen_core::limits::{VAL_DEPTH_MAX, VALS_BYTES_MAX};
 use aspen_core::val::{Val, ValError, decode_vals, encode_vals};
 use bytes::Bytes;

@@ -1,17 +1,9 @@
 //! Call behavior: read-your-writes, arguments, rejections and the on-disk code cache.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod guest;
-
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
+use crate::guest::{Shard, plain, returned, typed, wasm, with_store};
 use aspen_core::function::{CallEnd, CallResult, Functions};
 use aspen_core::ids::ComponentHash;
 use aspen_core::key::{Key, Value};
@@ -21,7 +13,6 @@ use aspen_core::transaction::WriteOp;
 use aspen_core::val::Val;
 use aspen_functions::{CodeCache, ComponentError, LOG_LINES_MAX, Options, check};
 use bytes::Bytes;
-use guest::{Shard, plain, returned, typed, wasm, with_store};
 use proptest::prelude::*;
 
 fn refused(result: &CallResult, refusal: Refusal) {

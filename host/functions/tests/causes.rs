@@ -1,17 +1,8 @@
 //! Fault messages explain the underlying cause at every optimization level.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod guest;
-
+use crate::guest::{Shard, assert_fault, plain, typed};
 use aspen_core::function::GuestFault;
 use bytes::Bytes;
-use guest::{Shard, assert_fault, plain, typed};
 
 fn check(component: &Bytes, fault: GuestFault, cause: Option<&str>) {
     for mut shard in Shard::levels() {

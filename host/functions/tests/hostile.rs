@@ -3,21 +3,12 @@
 //! Every test requires identical results at both optimization levels, because a fault is an outcome
 //! and outcomes must match on every replica.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod guest;
-
+use crate::guest::{Shard, assert_fault, plain, returned, typed, with_store};
 use aspen_core::function::{CallEnd, CallResult, GuestFault};
 use aspen_core::limits::{CALL_FUEL_MAX, TXN_OPS_MAX};
 use aspen_core::placement::ShardRouter;
 use aspen_core::val::Val;
 use bytes::Bytes;
-use guest::{Shard, assert_fault, plain, returned, typed, with_store};
 
 /// Runs the guest at both optimization levels. Also checks that a well-behaved call returns the
 /// same result before and after the guest runs.
@@ -82,7 +73,7 @@ fn functions_recursion_with_hoisted_values_is_stopped_before_the_native_stack() 
 
 #[test]
 fn functions_mutual_recursion_between_modules_is_stopped() {
-    let bytes = guest::wasm(
+    let bytes = crate::guest::wasm(
         r#"(component
             (core module $table (table (export "t") 2 funcref))
             (core instance $t (instantiate $table))

@@ -1,14 +1,6 @@
 //! Capabilities and limits of large components (over 2 MiB), compared with small ones.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-mod guest;
-
+use crate::guest::{Shard, padded, plain, returned, typed, wasm};
 use aspen_core::function::{CallEnd, GuestFault};
 use aspen_core::limits::{
     GUEST_MEMORY_BYTES_MAX, LARGE_CALL_FUEL_MAX, LARGE_COMPONENT_BYTES_MAX,
@@ -17,7 +9,6 @@ use aspen_core::limits::{
 use aspen_core::val::Val;
 use aspen_functions::{Level, Options, check};
 use bytes::Bytes;
-use guest::{Shard, padded, plain, returned, typed, wasm};
 
 fn refused(component: &Bytes, reason: &str) {
     let error = check(&padded(component)).unwrap_err().to_string();

@@ -2,17 +2,9 @@
 //! garbage, do not affect other peers. Uses real iroh on 127.0.0.1, with raw iroh endpoints to send
 //! bytes that our own transport never would.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "test helpers may panic"
-)]
-
-mod peers;
-
 use std::{net::UdpSocket, sync::Arc, sync::atomic::Ordering, time::Duration};
 
+use crate::peers::{HANG, LOCALHOST, PLENTY, Script, ask, bind, client, server};
 use aspen_net::{
     CloseCode, Frame, FrameDecoder, FrameKind, IrohTransport, NetError, PeerAddr, PeerId, Purpose,
     Secret, Transport, encode_frames,
@@ -24,7 +16,6 @@ use iroh::{
     Endpoint, EndpointAddr, EndpointId, RelayMode,
     endpoint::{Connection, presets},
 };
-use peers::{HANG, LOCALHOST, PLENTY, Script, ask, bind, client, server};
 use tokio_real::io::AsyncReadExt;
 use tokio_real::runtime::{Builder, Runtime};
 use tokio_real::task::unconstrained;

@@ -1,23 +1,14 @@
 //! Request and response tests: any number of replies can arrive in any order, and an error reports
 //! whether the request was sent. Uses real iroh endpoints on 127.0.0.1.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "test helpers may panic"
-)]
-
-mod peers;
-
 use std::{sync::atomic::Ordering, time::Duration};
 
+use crate::peers::{HANG, HUGE, PLENTY, Script, ask, bind, client, server};
 use aspen_net::{
     NetError, NoReplyCause, Purpose, Secret, Transport,
     limits::{BODY_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX},
 };
 use bytes::Bytes;
-use peers::{HANG, HUGE, PLENTY, Script, ask, bind, client, server};
 use tokio_real::task::JoinSet;
 
 /// A deadline that is expected to expire.

@@ -1,8 +1,5 @@
 //! A single tenant cannot exhaust a node's connections.
 
-#![cfg(not(madsim))]
-#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
-
 use std::sync::Arc;
 use std::time::Duration;
 

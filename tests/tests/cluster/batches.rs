@@ -22,7 +22,7 @@ use aspen_tests::cluster::Cluster;
 use futures::FutureExt;
 use futures::future::join_all;
 
-use crate::tenants::{Tenant, tenant};
+use crate::cluster::tenants::{Tenant, tenant};
 
 const SHARD: ShardId = ShardId::new(0);
 

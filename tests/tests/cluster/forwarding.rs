@@ -15,7 +15,7 @@ use aspen_tests::cluster::{Cluster, from_node, to_node};
 use aspen_tests::guests;
 use bytes::Bytes;
 
-use crate::tenants::{socket, tenant, until};
+use crate::cluster::tenants::{socket, tenant, until};
 
 /// A transport whose packets reach only one node.
 struct Firewall(Arc<IrohTransport>, PeerAddr);

@@ -24,7 +24,7 @@ use aspen_tests::cluster::Cluster;
 use aspen_tests::guests;
 use futures::future::try_join_all;
 
-use crate::tenants::{Tenant, tenant};
+use crate::cluster::tenants::{Tenant, tenant};
 
 const UNRELATED: &str = r#"(component
     (core module $m (func (export "run")))

@@ -19,7 +19,7 @@ use aspen_tests::typed::bank::Bank;
 use futures::StreamExt;
 use tokio::time::timeout;
 
-use crate::tenants::tenant;
+use crate::cluster::tenants::tenant;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

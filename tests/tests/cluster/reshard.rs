@@ -22,7 +22,7 @@ use aspen_tests::guests::component;
 use aspen_tests::tables::{self, INDEXES, ITEM, audit, execute, row, schema, shop};
 use futures::future::{join_all, try_join_all};
 
-use crate::tenants::{tenant, until};
+use crate::cluster::tenants::{tenant, until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

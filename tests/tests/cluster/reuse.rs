@@ -5,7 +5,7 @@ use aspen_node::Timing;
 use aspen_tests::cluster::Cluster;
 use futures::future::join_all;
 
-use crate::tenants::tenant;
+use crate::cluster::tenants::tenant;
 
 /// Returns whatever an earlier call left in memory or in a global, and leaves its argument there.
 const SPY: &str = r#"(component

@@ -10,7 +10,7 @@ use aspen_tests::guests::component;
 use aspen_tests::typed::bank::Bank;
 use aspen_toolchain::client_gen::interface::Interface;
 
-use crate::access::{app, role};
+use crate::cluster::access::{app, role};
 
 /// The bank component with these declarations.
 fn bank(lines: &str) -> Vec<u8> {

@@ -10,9 +10,9 @@ use aspen_client::{
 };
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
+use aspen_fuzz::share::Share;
 use aspen_node::Timing;
 use aspen_tests::cluster::{Cluster, pause};
-use aspen_tests::share::Share;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use tokio::task::JoinSet;

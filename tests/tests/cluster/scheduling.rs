@@ -13,7 +13,7 @@ use aspen_tests::cluster::{Cluster, pause};
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use crate::tenants::{tenant, until};
+use crate::cluster::tenants::{tenant, until};
 
 /// The number of infinite loops kept in flight.
 const LOOPS: u64 = 12;

@@ -20,7 +20,7 @@ use aspen_tests::tables::{
     INDEXES, ITEM, args, audit, component, execute, key, output, row, scan, schema, shop,
 };
 
-use crate::tenants::tenant;
+use crate::cluster::tenants::tenant;
 
 /// Starts three shards with red rows, each of which has its id as its code and price.
 async fn start(indexes: &[&str], rows: u32) -> (Cluster, Client) {

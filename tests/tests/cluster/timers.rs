@@ -9,7 +9,7 @@ use aspen_node::Timing;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
 
-use crate::tenants::{tenant, until};
+use crate::cluster::tenants::{tenant, until};
 
 async fn start(nodes: u16, shards: u16) -> (Cluster, Client) {
     let cluster = Cluster::with_shards(nodes, shards, Timing::default()).await;

@@ -23,9 +23,9 @@ use futures::FutureExt;
 use serde_json::json;
 use tempfile::{TempDir, tempdir};
 
-use crate::content::{self, BASE, DAY, MINUTE, SHARDS};
-use crate::generate::Kind;
-use crate::{archive, assert_same, directories, newest, read, reading, sets};
+use crate::formats::content::{self, BASE, DAY, MINUTE, SHARDS};
+use crate::formats::generate::Kind;
+use crate::formats::{archive, assert_same, directories, newest, read, reading, sets};
 
 const FULL: &str = "backup-full.tar";
 const CONTINUOUS: &str = "backup-continuous.tar.gz";

@@ -11,7 +11,7 @@ use aspen_client::Val;
 use aspen_tests::guests;
 use serde_json::json;
 
-use crate::{assert_kept, assert_same, read, sets};
+use crate::formats::{assert_kept, assert_same, read, sets};
 
 const WIT: &str = include_str!("../../../wit/aspen.wit");
 

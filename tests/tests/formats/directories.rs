@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store};
 
-use crate::content::BEFORE;
-use crate::generate::Kind;
-use crate::{archive, assert_same, reading, resume, sets};
+use crate::formats::content::BEFORE;
+use crate::formats::generate::Kind;
+use crate::formats::{archive, assert_same, reading, resume, sets};
 
 /// Unpacks a golden directory into `to` and returns its listing.
 pub fn unpack(set: &Path, kind: Kind, to: &Path) -> String {

@@ -19,10 +19,10 @@ use data_encoding::HEXLOWER;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::content::reported;
-use crate::directories::state_file;
-use crate::tracer::trace;
-use crate::{assert_kept, read, sets};
+use crate::formats::content::reported;
+use crate::formats::directories::state_file;
+use crate::formats::tracer::trace;
+use crate::formats::{assert_kept, read, sets};
 
 pub async fn create(set: &Path) {
     std::fs::write(set.join("encodings.txt"), text().await).unwrap();

@@ -17,9 +17,9 @@ use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 use aspen_tests::tamper::connect;
 use tokio::task::JoinSet;
 
-use crate::archive::{self, Files};
-use crate::content::{self, BASE, BEFORE, MINUTE, PAIRS, SHARDS, pair, tags};
-use crate::reading;
+use crate::formats::archive::{self, Files};
+use crate::formats::content::{self, BASE, BEFORE, MINUTE, PAIRS, SHARDS, pair, tags};
+use crate::formats::reading;
 
 /// Identifies one of the three directories in a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,8 +17,8 @@ use aspen_protocol::{Consistency, Request, Response};
 use aspen_tests::lone_node::Store;
 use serde_json::json;
 
-use crate::content::{DELIVERED, reported, tags};
-use crate::generate::Kind;
+use crate::formats::content::{DELIVERED, reported, tags};
+use crate::formats::generate::Kind;
 
 /// The maximum length of a value that is shown in full.
 const SHOWN_BYTES_MAX: usize = 32;

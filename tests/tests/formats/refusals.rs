@@ -11,10 +11,10 @@ use aspen_core::val::{ValError, decode_vals};
 use aspen_protocol::{ErrorReply, batch};
 use aspen_tests::tamper::connect;
 
-use crate::content::SHARDS;
-use crate::directories::{state_file, unpack};
-use crate::generate::Kind;
-use crate::newest;
+use crate::formats::content::SHARDS;
+use crate::formats::directories::{state_file, unpack};
+use crate::formats::generate::Kind;
+use crate::formats::newest;
 
 /// The remedy that every format error must mention.
 const REMEDY: &str = aspen_core::codec::FORMAT_REMEDY;

@@ -12,12 +12,12 @@ use aspen_core::ids::{ComponentHash, Name, ShardId};
 use aspen_core::refusal::Refusal;
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 
-use crate::content::{
+use crate::formats::content::{
     BASE, BEFORE, DAY, DELIVERED, PAIRS, SHARDS, TIMER_AFTER, account, bank, part, reported, tags,
     transfer,
 };
-use crate::generate::Kind;
-use crate::reading;
+use crate::formats::generate::Kind;
+use crate::formats::reading;
 
 /// Exercises the store, closes it, and reopens it twice: first through the test harness, then as an
 /// application would.
@@ -29,7 +29,7 @@ pub async fn continues(set: &Path, store: Store, path: &Path, kind: Kind) {
         }
     }
     keeps_alive(&store).await;
-    crate::content::put_once(&store).await;
+    crate::formats::content::put_once(&store).await;
     finishes_upload(set, &store).await;
     runs_timer(&store).await;
     for verified in client.admin().verify().await.unwrap() {
@@ -40,7 +40,7 @@ pub async fn continues(set: &Path, store: Store, path: &Path, kind: Kind) {
     let before = reading::content(&store, true).await;
     store.close().await;
     let store = Store::open(path, BEFORE, NO_SNAPSHOTS).await;
-    crate::assert_same("opened again", &before, &reading::content(&store, true).await);
+    crate::formats::assert_same("opened again", &before, &reading::content(&store, true).await);
     store.close().await;
 
     let store = aspen_node::open_sharded(path, SHARDS).await.unwrap();

@@ -16,8 +16,8 @@ use aspen_protocol::{Request, Response, ScanToken, Timed, WatchToken, forward};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
-use crate::tracer::{ROOT, Schema, trace};
-use crate::{archive, read, sets};
+use crate::formats::tracer::{ROOT, Schema, trace};
+use crate::formats::{archive, read, sets};
 
 /// Everything that is encoded on its own. Append new kinds at the end.
 #[derive(Serialize, Deserialize)]

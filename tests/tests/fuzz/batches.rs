@@ -1,10 +1,10 @@
 //! Fuzzes batches: each decodes to the declared number of entries or a typed error.
 
 use aspen_core::entry::{Entry, EntryBatch, decode_batch, entry_count};
-use aspen_tests::fuzz::{allocated, mutated};
+use aspen_fuzz::{allocated, mutated};
 use proptest::prelude::*;
 
-use crate::codec::{ALLOC_BYTES_MAX, entries};
+use crate::fuzz::codec::{ALLOC_BYTES_MAX, entries};
 
 fn valid() -> Vec<Vec<u8>> {
     let batched = |entries: &[Entry]| {

@@ -33,18 +33,18 @@ use aspen_core::two_phase::{
 use aspen_core::val::{Val, decode_vals, encode_vals};
 use aspen_core::view::{Alias, Canary, Record};
 use aspen_core::view::{Item, Page};
+use aspen_fuzz::{allocated, mutated};
 use aspen_protocol::{
     ChangesFrom, ChangesPage, ChangesRequest, ClusterInfo, ComponentInfo, Consistency, DiskUse,
     ErrorReply, LeaseInfo, NodeStatus, Query, ReplicaStatus, Request, Response, ScanRequest,
     ViewInfo,
 };
-use aspen_tests::fuzz::{allocated, mutated};
 use bytes::Bytes;
 use proptest::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::access;
+use crate::fuzz::access;
 
 /// Maximum number of bytes that decoding may allocate beyond the value's own size. serde
 /// preallocates at most 1 MiB per list, lists nest four deep, and a growing list is copied a few

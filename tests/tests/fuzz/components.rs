@@ -13,7 +13,7 @@ use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Model, State};
 use aspen_core::val::{Val, encode_vals};
 use aspen_functions::{CompileError, Options, STACK_BYTES, WasmFunctions, check};
-use aspen_tests::fuzz::mutated;
+use aspen_fuzz::mutated;
 use aspen_tests::guests::component;
 use bytes::Bytes;
 use proptest::prelude::*;

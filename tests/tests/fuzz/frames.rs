@@ -3,9 +3,9 @@
 //! Each stream yields frames or a typed error regardless of how it is split into chunks, without
 //! panicking or allocating for declared data that never arrives.
 
+use aspen_fuzz::{allocated, mutated};
 use aspen_net::limits::{FRAME_BYTES_MAX, HELLO_BYTES_MAX, READ_BYTES};
 use aspen_net::{Frame, FrameDecoder, FrameError, FrameKind, encode_frames};
-use aspen_tests::fuzz::{allocated, mutated};
 use bytes::{BufMut, Bytes};
 use proptest::prelude::*;
 

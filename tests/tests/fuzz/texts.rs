@@ -9,9 +9,9 @@ use std::str::FromStr;
 use aspen_core::codec::encode;
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::KeyRange;
+use aspen_fuzz::{allocated, mutated};
 use aspen_net::{PeerAddr, PeerId, Secret, Ticket};
 use aspen_protocol::{ScanToken, TokenError, WatchToken};
-use aspen_tests::fuzz::{allocated, mutated};
 use proptest::prelude::*;
 
 /// Maximum number of bytes that parsing may allocate for copies of the input and error messages.

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::modules::{Import, ModuleTree};
-use crate::sources::{CrateSources, assert_none, crates};
+use crate::lint::modules::{Import, ModuleTree};
+use crate::lint::sources::{CrateSources, assert_none, crates};
 
 /// Maximum number of files in a cycle.
 const CYCLE_FILES_MAX: usize = 3;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::sources::{assert_none, root};
+use crate::lint::sources::{assert_none, root};
 
 /// The `host` crates, each with the name prefixes of its forbidden dependencies.
 const ABSENT: [(&str, &[&str]); 11] = [

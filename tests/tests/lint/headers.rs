@@ -1,6 +1,6 @@
 //! Checks that every file begins with a header comment that describes it.
 
-use crate::sources::{Source, assert_none, sources};
+use crate::lint::sources::{Source, assert_none, sources};
 
 fn check(source: &Source) -> Option<String> {
     let first = source.text.lines().next().unwrap_or_default();

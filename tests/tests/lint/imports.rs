@@ -7,7 +7,7 @@
 use syn::visit::{self, Visit};
 use syn::{Attribute, ItemUse, Meta, UseTree};
 
-use crate::syntax::{is_test, token_paths};
+use crate::lint::syntax::{is_test, token_paths};
 
 /// A path as written in a module.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -164,7 +164,7 @@ pub fn attributes_of(item: &syn::Item) -> &[Attribute] {
 
 #[cfg(test)]
 fn read(text: &str) -> Imports {
-    Imports::of(&crate::syntax::parsed("a.rs", text).items)
+    Imports::of(&crate::lint::syntax::parsed("a.rs", text).items)
 }
 
 #[test]

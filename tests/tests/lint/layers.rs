@@ -13,8 +13,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::modules::{Import, ModuleTree};
-use crate::sources::{CrateSources, assert_none, crates};
+use crate::lint::modules::{Import, ModuleTree};
+use crate::lint::sources::{CrateSources, assert_none, crates};
 
 /// The header line that precedes the list of layers.
 const TITLE: &str = "//! Modules in dependency order; each may import only earlier ones:";

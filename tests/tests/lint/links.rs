@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use crate::sources::{assert_none, files, root};
+use crate::lint::sources::{assert_none, files, root};
 
 /// The list of the book's pages.
 const SUMMARY: &str = "docs/SUMMARY.md";

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::imports::{Imports, WrittenPath, attributes_of};
-use crate::sources::CrateSources;
-use crate::syntax::{is_test, parsed};
+use crate::lint::imports::{Imports, WrittenPath, attributes_of};
+use crate::lint::sources::CrateSources;
+use crate::lint::syntax::{is_test, parsed};
 
 /// Module names starting from the crate root, whose own path is empty.
 pub type ModulePath = Vec<String>;

@@ -9,7 +9,7 @@ use std::fs;
 use syn::spanned::Spanned;
 use syn::{Attribute, Expr, ExprLit, Fields, ImplItem, Item, Lit, Visibility};
 
-use crate::sources::root;
+use crate::lint::sources::root;
 
 /// A public item.
 struct Entry {

@@ -2,7 +2,7 @@
 //!
 //! Out of scope: identifiers, string literals, and anything in backticks.
 
-use crate::sources::{Source, assert_none, files, sources};
+use crate::lint::sources::{Source, assert_none, files, sources};
 
 /// Each rejected term, with its replacement.
 const TERMS: [(&str, &str); 17] = [

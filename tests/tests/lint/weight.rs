@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use crate::sources::root;
+use crate::lint::sources::root;
 
 /// The maximum number of crates. A new dependency of `core`, `net` or `client` that exceeds this
 /// limit must be justified.

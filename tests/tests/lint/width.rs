@@ -1,6 +1,6 @@
 //! Enforces the maximum line width.
 
-use crate::sources::{Source, assert_none, sources};
+use crate::lint::sources::{Source, assert_none, sources};
 
 /// The maximum width of a line. rustfmt does not wrap comments, strings or most macros.
 const COLUMNS_MAX: usize = 100;

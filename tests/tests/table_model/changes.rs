@@ -9,7 +9,7 @@ use aspen_tables::types::Type;
 use aspen_tables::value::Value;
 use aspen_tables::{TableError, TableErrorKind, evolve, shadow};
 
-use crate::world::{FIELDS_MIN, Job, PRICE, World};
+use crate::table_model::world::{FIELDS_MIN, Job, PRICE, World};
 
 impl World {
     /// Deploys another declaration of the current version, which may widen the price.

@@ -8,7 +8,7 @@ use aspen_tables::{TableError, TableErrorKind};
 use aspen_tests::tables::page;
 use rusqlite::types::Value as Sql;
 
-use crate::world::{World, to_sql};
+use crate::table_model::world::{World, to_sql};
 
 /// A selection, as the input of an operation and as a condition in SQL.
 struct Selection {

@@ -2,7 +2,7 @@
 //!
 //! This repository has five implementations: wasmtime (`aspen-functions`), a replay recorder
 //! (`aspen-node`), [`NoFunctions`], and native code in this crate's tests and in the golden scripts
-//! (`tests/src/script`). Each must guarantee that the result depends only on the input and the
+//! (`tests/tests/script`). Each must guarantee that the result depends only on the input and the
 //! view, that guest failures are reported as a [`CallEnd`], and that only local failures are
 //! reported as a [`HostError`].
 

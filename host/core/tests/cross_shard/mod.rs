@@ -1,7 +1,5 @@
 //! A three-shard fixture in which the test delivers each message of a cross-shard attempt.
 
-#![allow(dead_code, reason = "each test file uses another part")]
-
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
 use aspen_core::cross_shard::{Action, Coordinator, CoordinatorReply, Event, Group, Member, Split};

@@ -1,7 +1,5 @@
 //! A shard fixture built on the model, with native functions and one open session.
 
-#![allow(dead_code, reason = "each test file uses another part")]
-
 use std::collections::BTreeMap;
 
 use aspen_core::access::Tenant;

@@ -4,8 +4,8 @@
 //! more operation. The corpus records the smallest amount or depth at which the call fails, found
 //! by binary search.
 
+use crate::golden::{Ask, Case};
 use crate::guest::{typed, with_store_and};
-use crate::{Ask, Case};
 
 /// `$burn` consumes the given fuel: one unit per byte filled, plus a little per 64 KiB.
 const BURN: &str = r#"(func $burn (param $fuel i32)

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::Case;
+use crate::golden::Case;
+use crate::golden::host_calls::HELP;
 use crate::guest::{plain, typed, wasm, with_store};
-use crate::host_calls::HELP;
 
 /// Function bodies that trap. They have no result and may use a memory and a table.
 const TRAPS: &[(&str, &str)] = &[

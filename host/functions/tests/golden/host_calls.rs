@@ -4,9 +4,9 @@
 use aspen_core::val::Val;
 use bytes::Bytes;
 
-use crate::Case;
+use crate::golden::Case;
+use crate::golden::operators::mix;
 use crate::guest::{wasm, with_store};
-use crate::operators::mix;
 
 /// Defines `$hash`, which hashes memory, and stores these keys: `a` at 0, `absent` at 8, `n/` at
 /// 16, `n0` at 24, `v/0` at 32, `elsewhere` at 40. Address 64 holds the list [`a`, `absent`,

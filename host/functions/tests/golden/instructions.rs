@@ -1,6 +1,6 @@
 //! Tests the non-numeric instructions: control flow, memory, tables and globals.
 
-use crate::Case;
+use crate::golden::Case;
 use crate::guest::typed;
 
 const MEMORY: &str = r#"(memory 2 20) (data (i32.const 64) "0123456789abcdef")

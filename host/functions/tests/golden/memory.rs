@@ -1,6 +1,6 @@
 //! The fuel cost of memory (excluding instructions) and of instantiating a large component.
 
-use crate::Case;
+use crate::golden::Case;
 use crate::guest::{padded, plain, typed};
 
 /// Named guests. The first 32 pages are free, and each further page costs fuel.
@@ -62,5 +62,5 @@ pub fn add(cases: &mut Vec<Case>) {
         "memory paid for at the end",
         typed(spent, r#"(param "n" u32) (result s32)"#, ""),
     );
-    cases.push(Case { ask: crate::Ask::Boundary(200_000_000), ..case });
+    cases.push(Case { ask: crate::golden::Ask::Boundary(200_000_000), ..case });
 }

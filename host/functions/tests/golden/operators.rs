@@ -7,7 +7,7 @@
 
 use std::fmt::Write;
 
-use crate::Case;
+use crate::golden::Case;
 use crate::guest::wasm;
 
 /// A list of operands in memory, 8 bytes each.

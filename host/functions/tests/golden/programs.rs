@@ -3,9 +3,9 @@
 
 use std::fmt::Write;
 
-use crate::Case;
+use crate::golden::Case;
+use crate::golden::operators::{bits, mix};
 use crate::guest::typed;
-use crate::operators::{bits, mix};
 
 const PROGRAMS: u64 = 96;
 

@@ -14,7 +14,7 @@ use aspen_tables::schema::Schema;
 use aspen_tables::value::Value::{self, List, Null};
 use bytes::Bytes;
 
-use crate::Case;
+use crate::golden::Case;
 use crate::guest::{Shard, wasm};
 
 const SCHEMA: &str = r#"{"name": "item", "version": 1, "key": ["shop", "id"],

@@ -4,9 +4,9 @@
 use aspen_core::val::Val;
 use bytes::Bytes;
 
-use crate::Case;
+use crate::golden::Case;
+use crate::golden::operators::{bits, mix};
 use crate::guest::wasm;
-use crate::operators::{bits, mix};
 
 /// Types that must be named before use, in dependency order.
 const TYPES: &str = r#"

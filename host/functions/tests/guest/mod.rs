@@ -2,8 +2,6 @@
 //!
 //! Out of scope: guests written in Rust, which the workspace tests cover.
 
-#![allow(dead_code, reason = "each test file uses another part")]
-
 use std::thread;
 
 use aspen_core::function::{CallEnd, CallInput, CallResult, Functions, GuestFault};

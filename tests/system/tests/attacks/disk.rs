@@ -12,7 +12,7 @@ use aspen_tests::guests::{component, padded};
 use aspen_tests::load::{Load, must_be_good};
 use tokio_real as tokio;
 
-use crate::nodes::{ASPEN, NODES, PATIENCE, connect, leader_among};
+use crate::attacks::nodes::{ASPEN, NODES, PATIENCE, connect, leader_among};
 
 const DISK_MEGABYTES: u32 = 64;
 /// Size of the component, uploaded in 1 MiB parts. The first part fits on the disk.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use aspen_testbed::{Cluster, Uplink, output};
 
-use crate::nodes::{ASPEN, NODES};
+use crate::attacks::nodes::{ASPEN, NODES};
 
 #[test]
 fn process_cluster_forms_and_fails_over_at_300_ms() {

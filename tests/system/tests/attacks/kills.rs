@@ -13,7 +13,7 @@ use aspen_tests::history::Choices;
 use aspen_tests::load::{Load, must_be_good};
 use tokio_real as tokio;
 
-use crate::nodes::{NODES, PATIENCE, start};
+use crate::attacks::nodes::{NODES, PATIENCE, start};
 
 /// Minimum number of processes to kill.
 const KILLS: usize = 200;

@@ -7,7 +7,7 @@ use aspen_testbed::{Cluster, Network, PacketFaults, Uplink};
 use aspen_tests::load::{Load, must_be_good};
 use tokio_real as tokio;
 
-use crate::nodes::{ASPEN, NODES, connect, leader_among};
+use crate::attacks::nodes::{ASPEN, NODES, connect, leader_among};
 
 const CLIENTS: u64 = 6;
 /// Number of increments that must be acknowledged between changes to the network.

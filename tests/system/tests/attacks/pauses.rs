@@ -11,7 +11,7 @@ use aspen_tests::history::Choices;
 use aspen_tests::load::{Load, must_be_good};
 use tokio_real as tokio;
 
-use crate::nodes::{NODES, connect, leader_among, start};
+use crate::attacks::nodes::{NODES, connect, leader_among, start};
 
 const ROUNDS: u64 = 18;
 /// Number of increments that must be acknowledged before the next pause.

@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 use tokio::task::{JoinSet, block_in_place};
 use tokio_real as tokio;
 
-use crate::nodes::{ASPEN, NODES, PATIENCE, connect, start};
+use crate::attacks::nodes::{ASPEN, NODES, PATIENCE, connect, start};
 
 /// An `aspen watch` process, killed on drop.
 struct Watcher(Child, BufReader<ChildStdout>);

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use aspen_tests::guests;
 
-use crate::server::{Server, path, run};
-use crate::txn::Node;
+use crate::process::server::{Server, path, run};
+use crate::process::txn::Node;
 
 /// Runs a command with a ticket other than the node's own.
 fn with(ticket: &str, args: &[&str]) -> (i32, String, String) {

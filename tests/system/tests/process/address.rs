@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aspen_client::Ticket;
 
-use crate::server::{Server, path, run};
+use crate::process::server::{Server, path, run};
 
 /// Returns directories for `count` nodes.
 fn directories(of: &Path, count: usize) -> Vec<PathBuf> {

@@ -11,8 +11,8 @@ use aspen_client::{Client, TransactionBuilder};
 use aspen_testbed::SmallDisk;
 use aspen_tests::guests::{component, padded};
 
-use crate::server::{Server, aspen, path, reported, run};
-use crate::txn::Node;
+use crate::process::server::{Server, aspen, path, reported, run};
+use crate::process::txn::Node;
 
 /// Runs a command against the cluster in `dir` and asserts success.
 pub fn ok(dir: &Path, args: &[&str]) -> String {

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use aspen_tests::guests::copy_macros;
 
-use crate::server::{ASPEN, Server, guests, path, reported, require, run};
-use crate::testing::aspen_test;
+use crate::process::server::{ASPEN, Server, guests, path, reported, require, run};
+use crate::process::testing::aspen_test;
 
 /// Runs `aspen` in a directory and returns its exit code, stdout and stderr.
 fn aspen_in(dir: &Path, args: &[&str]) -> (i32, String, String) {

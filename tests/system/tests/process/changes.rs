@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use aspen_core::limits::LEASE_KEYS_MAX;
 use serde_json::Value as Json;
 
-use crate::server::{aspen, reported};
-use crate::txn::Node;
+use crate::process::server::{aspen, reported};
+use crate::process::txn::Node;
 
 /// Returns the lines without their leading timestamps.
 fn timeless(output: &str) -> Vec<&str> {

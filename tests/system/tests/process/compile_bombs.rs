@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use aspen_functions::{COMPILE_MEMORY_MIB, CompileCheck, CompileError, Level, check};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::server::{ASPEN, Server};
+use crate::process::server::{ASPEN, Server};
 
 /// Low limits keep the tests short.
 const SECONDS: u64 = 2;

@@ -21,9 +21,9 @@ use futures::TryStreamExt;
 use serde_json::{Value as Json, json};
 use tokio_real as tokio;
 
-use crate::javascript::{TOOLS, require_node};
-use crate::python::{PACKAGE, assemble, require_python};
-use crate::server::{Server, path, reported, run};
+use crate::process::javascript::{TOOLS, require_node};
+use crate::process::python::{PACKAGE, assemble, require_python};
+use crate::process::server::{Server, path, reported, run};
 
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/clients/cases.json");
 

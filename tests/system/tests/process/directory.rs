@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use crate::server::{ASPEN, Server, path, reported, run};
+use crate::process::server::{ASPEN, Server, path, reported, run};
 
 /// Starts a node that must fail, and returns its exit code and stderr without routine events.
 fn refused(args: &[&str]) -> (i32, String) {

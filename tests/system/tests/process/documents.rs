@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::server::{ASPEN, guests, path, reported, require};
+use crate::process::server::{ASPEN, guests, path, reported, require};
 
 /// Prepended to every script to stop background processes on exit.
 pub const PRELUDE: &str = r#"set -e

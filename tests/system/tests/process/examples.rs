@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::server::{ASPEN, Server, path, require};
+use crate::process::server::{ASPEN, Server, path, require};
 
 #[test]
 fn process_example_scripts_produce_the_expected_output() {

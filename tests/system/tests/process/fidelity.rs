@@ -7,10 +7,10 @@ use std::time::Duration;
 use aspen_client::{ConsumerOptions, ConsumerProgress, KeyRange};
 use aspen_tests::guests::component;
 
-use crate::backup::{copy, ok, records, restored};
-use crate::follow::{Follower, moment, text};
-use crate::server::{path, run};
-use crate::txn::Node;
+use crate::process::backup::{copy, ok, records, restored};
+use crate::process::follow::{Follower, moment, text};
+use crate::process::server::{path, run};
+use crate::process::txn::Node;
 
 #[track_caller]
 fn refused(node: &Node, args: &[&str], reason: &str) {

@@ -12,10 +12,10 @@ use aspen_testbed::{Process, SmallDisk, wait_for};
 use aspen_tests::guests::{component, padded};
 use serde_json::Value as Json;
 
-use crate::backup::{copy, ok, random_time, read_by_python, records, restored};
-use crate::restore::with_checksum;
-use crate::server::{aspen, path, run};
-use crate::txn::Node;
+use crate::process::backup::{copy, ok, random_time, read_by_python, records, restored};
+use crate::process::restore::with_checksum;
+use crate::process::server::{aspen, path, run};
+use crate::process::txn::Node;
 
 /// A continuous backup process, killed on drop.
 pub struct Follower {

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use aspen_tests::guests;
 
-use crate::python::assemble;
-use crate::server::{path, reported, run};
-use crate::txn::Node;
+use crate::process::python::assemble;
+use crate::process::server::{path, reported, run};
+use crate::process::txn::Node;
 
 const TEAM: &str = "00000000-0000-0000-0000-0000000000ff";
 

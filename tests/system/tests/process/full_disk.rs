@@ -8,7 +8,7 @@ use aspen_testbed::SmallDisk;
 use futures::future::try_join_all;
 use tokio_real::time::timeout;
 
-use crate::server::{Server, path, run};
+use crate::process::server::{Server, path, run};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 

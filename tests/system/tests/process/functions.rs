@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use aspen_client::{ComponentHash, ShardId};
 use aspen_tests::guests;
 
-use crate::server::{Server, path, run};
-use crate::txn::Node;
+use crate::process::server::{Server, path, run};
+use crate::process::txn::Node;
 
 /// Writes a component that reads a key in `touch` and recurses forever in `deep`.
 fn component(dir: &Path, deep: &str) -> PathBuf {

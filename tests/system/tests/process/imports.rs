@@ -4,10 +4,10 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::server::{reported, require};
-use crate::sql::create;
-use crate::tables::write;
-use crate::txn::Node;
+use crate::process::server::{reported, require};
+use crate::process::sql::create;
+use crate::process::tables::write;
+use crate::process::txn::Node;
 
 const FIELDS: &str = r#"id u32; full_name string; active bool; photo {"option":"bytes"};
     tags {"list":"string"}; seen {"option":"timestamp"}"#;
@@ -94,7 +94,10 @@ pandas.DataFrame({
     "photo": [b"\0\xff", None], "tags": [["a b", "c,d"], []],
     "seen": pandas.to_datetime(["2030-01-31 08:00:00.5", None]),
 }).to_csv(sys.stdout)"#;
-    import_from(crate::python::with_tools().args(["-c", script]), " --force-not-null full_name");
+    import_from(
+        crate::process::python::with_tools().args(["-c", script]),
+        " --force-not-null full_name",
+    );
 }
 
 #[test]

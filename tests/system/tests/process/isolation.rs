@@ -8,8 +8,8 @@ use aspen_client::Ticket;
 use aspen_tests::guests;
 use serde_json::Value as Json;
 
-use crate::server::{Server, run};
-use crate::txn::Node;
+use crate::process::server::{Server, run};
+use crate::process::txn::Node;
 
 /// Runs a command with another ticket.
 fn with(ticket: &str, line: &str) -> (i32, String, String) {

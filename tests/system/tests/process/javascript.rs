@@ -6,9 +6,9 @@ use std::process::Command;
 use aspen_tests::guests;
 use aspen_tests::typed::table_fixture;
 
-use crate::python::{assemble, run_shop};
-use crate::server::{Server, path, reported, require, run};
-use crate::txn::Node;
+use crate::process::python::{assemble, run_shop};
+use crate::process::server::{Server, path, reported, require, run};
+use crate::process::txn::Node;
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/bindings/nodejs");
 pub const TOOLS: &str =
@@ -76,7 +76,7 @@ fn process_javascript_package_passes_its_tests() {
     let node = Node::start(1);
     let mut command = Command::new("node");
     command.args(["--test", "tests/reshard.test.js"]).current_dir(&package);
-    command.env("ASPEN", crate::server::ASPEN).env("ASPEN_CONNECT", &node.dir);
+    command.env("ASPEN", crate::process::server::ASPEN).env("ASPEN_CONNECT", &node.dir);
     let (code, output, errors) = reported(command.output().unwrap());
     assert_eq!(code, 0, "{output}{errors}");
 }
@@ -101,7 +101,10 @@ fn process_shop_stays_live_in_two_tabs_while_a_leader_is_killed() {
     }
     let mut command = Command::new("node");
     command.arg("browser-test.js").args(servers.iter().map(|server| server.id().to_string()));
-    command.env("ASPEN", crate::server::ASPEN).env("ASPEN_CONNECT", &first).current_dir(&program);
+    command
+        .env("ASPEN", crate::process::server::ASPEN)
+        .env("ASPEN_CONNECT", &first)
+        .current_dir(&program);
     let (code, output, errors) = reported(command.output().unwrap());
     assert_eq!(code, 0, "{output}{errors}");
 }

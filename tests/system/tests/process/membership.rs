@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use aspen_client::Client;
 use aspen_core::limits::NODES_MAX;
 
-use crate::backup::{copy, ok};
-use crate::recovery::{cluster, directories, until_healthy};
-use crate::server::{Server, path, run};
+use crate::process::backup::{copy, ok};
+use crate::process::recovery::{cluster, directories, until_healthy};
+use crate::process::server::{Server, path, run};
 
 fn start(dir: &std::path::Path, args: &[&str]) -> Server {
     Server::start(&[&["node", "--data", path(dir)], args].concat())

@@ -4,7 +4,7 @@ use aspen_client::Client;
 use aspen_testbed::wait_for;
 use futures::stream::{self, StreamExt};
 
-use crate::server::{Server, path};
+use crate::process::server::{Server, path};
 
 const KEYS: usize = 4_000;
 const IN_FLIGHT: usize = 256;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use aspen_tests::guests;
 use serde_json::Value as Json;
 
-use crate::server::{Server, path, reported, require_program, run};
+use crate::process::server::{Server, path, reported, require_program, run};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -9,11 +9,11 @@ use aspen_tests::tables::{
     INDEXES, ITEM, args, audit, component, key, schema, stall_jobs, stalled_job,
 };
 
-use crate::javascript::require_node;
-use crate::python::assemble;
-use crate::server::{aspen, reported};
-use crate::tables::{json, now, write};
-use crate::txn::Node;
+use crate::process::javascript::require_node;
+use crate::process::python::assemble;
+use crate::process::server::{aspen, reported};
+use crate::process::tables::{json, now, write};
+use crate::process::txn::Node;
 
 fn upload(node: &Node, schema: &Schema) -> String {
     format!("upload {} --name item", write(node, "item.wasm", component(schema)))

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::Value as Json;
 
-use crate::server::{ASPEN, Server, path, reported, run};
+use crate::process::server::{ASPEN, Server, path, reported, run};
 
 fn doctor(directory: &std::path::Path) -> (i32, String, String) {
     reported(Command::new(ASPEN).args(["cluster", "doctor"]).arg(directory).output().unwrap())

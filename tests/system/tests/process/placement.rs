@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value as Json;
 
-use crate::server::{Server, path, run};
+use crate::process::server::{Server, path, run};
 
 /// Returns the output of a command, which must succeed.
 fn json(dir: &Path, args: &[&str]) -> Json {

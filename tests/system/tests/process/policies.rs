@@ -9,8 +9,8 @@ use aspen_client::{AUDIT_PREFIX, ConsumerOptions, KeyRange, ReadAt, ScanOptions,
 use aspen_tests::guests;
 use serde_json::{Value as Json, json};
 
-use crate::server::{Server, run};
-use crate::txn::Node;
+use crate::process::server::{Server, run};
+use crate::process::txn::Node;
 
 /// A component that returns the caller information from its context.
 const WHO: &str = r#"(component

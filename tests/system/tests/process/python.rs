@@ -7,9 +7,9 @@ use aspen_tests::guests;
 use aspen_tests::typed::table_fixture;
 use serde_json::json;
 
-use crate::server::{ASPEN, path, reported, require};
-use crate::sql::create;
-use crate::txn::Node;
+use crate::process::server::{ASPEN, path, reported, require};
+use crate::process::sql::create;
+use crate::process::txn::Node;
 
 pub const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/bindings/python");
 
@@ -93,7 +93,7 @@ fn process_python_client_in_the_readme_runs_as_printed() {
     node.ok(&["call", "stock", "add", "tea", "5"]);
     let packages = tempfile::tempdir().unwrap();
     assemble(packages.path());
-    let readme = crate::documents::read("README.md").replace(".aspen", path(&node.dir));
+    let readme = crate::process::documents::read("README.md").replace(".aspen", path(&node.dir));
     let shown = readme.split("```python").nth(1).unwrap().split("```").next().unwrap();
     let script = format!("import aspen{shown}    break\nassert left == 3");
     python(&["-B", "-c", &script], packages.path(), &node.dir);
@@ -149,7 +149,7 @@ fn process_python_package_type_checks() {
         reported(command.current_dir(PACKAGE).env("MYPYPATH", "python").output().unwrap());
     assert_eq!(code, 0, "{output}{errors}");
     // Check the type hints. Pyright is configured in pyrightconfig.json.
-    let pyright = Path::new(crate::javascript::TOOLS).join(".bin/pyright");
+    let pyright = Path::new(crate::process::javascript::TOOLS).join(".bin/pyright");
     require(pyright.exists(), "pyright");
     let mut command = Command::new(pyright);
     command.args(["python/aspen", "tests"]).current_dir(PACKAGE);

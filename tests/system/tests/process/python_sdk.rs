@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::server::{ASPEN, require};
+use crate::process::server::{ASPEN, require};
 
 #[test]
 fn process_python_sdk_passes_its_tests_in_the_component() {

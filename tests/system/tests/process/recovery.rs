@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use aspen_tests::guests::component;
 use tempfile::TempDir;
 
-use crate::backup::{ok, records, restored};
-use crate::server::{Server, path, run};
+use crate::process::backup::{ok, records, restored};
+use crate::process::server::{Server, path, run};
 
 /// Returns data directories for the given number of nodes, along with their parent directory.
 pub fn directories(nodes: usize) -> (TempDir, Vec<PathBuf>) {

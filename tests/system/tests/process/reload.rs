@@ -11,7 +11,7 @@ use std::process::{Child, Command};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use crate::server::{ASPEN, Server, path, require, run};
+use crate::process::server::{ASPEN, Server, path, require, run};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

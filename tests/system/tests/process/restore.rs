@@ -10,10 +10,10 @@ use aspen_tests::guests::{component, padded};
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
 
-use crate::backup::ok;
-use crate::follow::{Follower, moment};
-use crate::server::Server;
-use crate::txn::Node;
+use crate::process::backup::ok;
+use crate::process::follow::{Follower, moment};
+use crate::process::server::Server;
+use crate::process::txn::Node;
 
 fn hash(node: &Node, line: &str) -> String {
     node.does(&format!("{line} --json")).parse::<Json>().unwrap()["hash"].as_str().unwrap().into()
@@ -189,7 +189,7 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
     let data = Path::new(&data);
 
     std::fs::write(&file, line("gone".into(), "x".into()) + "{").unwrap();
-    let (code, _, errors) = crate::server::run(data, &import);
+    let (code, _, errors) = crate::process::server::run(data, &import);
     assert!(
         code == 1 && errors.contains("1 keys were written") && errors.contains("line 2"),
         "{errors}"
@@ -199,7 +199,7 @@ fn process_import_into_a_new_cluster_serves_only_when_it_is_complete() {
     std::fs::remove_dir_all(data).unwrap();
     // A pipe holds far less data than is written here, so the import is still running when it is
     // killed.
-    let mut command = crate::server::aspen(data);
+    let mut command = crate::process::server::aspen(data);
     let mut killed = command
         .args(["data", "import", "-"])
         .args(&import[3..])

@@ -1,6 +1,6 @@
 //! Published benchmark results are generated from the raw results in `benches/results`.
 
-use crate::documents::root;
+use crate::process::documents::root;
 
 #[test]
 fn published_results_match_the_raw_results() {

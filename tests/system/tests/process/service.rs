@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::documents::{PRELUDE, checked};
-use crate::server::{ASPEN, guests, path, reported, require, require_program};
+use crate::process::documents::{PRELUDE, checked};
+use crate::process::server::{ASPEN, guests, path, reported, require, require_program};
 
 const UNIT: &str = include_str!("../../../../docs/systemd/aspen.service");
 

@@ -7,12 +7,12 @@ use std::process::Command;
 use aspen_client::KeyRange;
 use futures::future::{AbortHandle, Abortable};
 
-use crate::server::{ASPEN, Server, aspen, path, reported};
-use crate::testing::aspen_test;
+use crate::process::server::{ASPEN, Server, aspen, path, reported};
+use crate::process::testing::aspen_test;
 
 /// Returns the exit code along with stderr, or with stdout if stderr is empty.
 fn run(dir: &Path, args: &[&str]) -> (i32, String) {
-    let (code, output, errors) = crate::server::run(dir, args);
+    let (code, output, errors) = crate::process::server::run(dir, args);
     (code, if errors.is_empty() { output } else { errors })
 }
 
@@ -102,7 +102,7 @@ fn process_number_of_shards_is_bounded_and_not_changed_by_a_restart() {
 
 #[test]
 fn process_reshard_plans_runs_and_reports_as_text_and_json() {
-    let node = crate::txn::Node::start(1);
+    let node = crate::process::txn::Node::start(1);
     let reshard = |args: &[&str]| node.run(&[&["cluster", "reshard"], args].concat());
     (0..8).for_each(|key| drop(node.ok(&["put", &key.to_string(), "v"])));
     assert_eq!(reshard(&[]).1, "the cluster has 1 shard; no reshard is running");
@@ -213,7 +213,7 @@ fn process_new_function_tests_builds_and_runs() {
 
 #[test]
 fn process_delete_removes_all_keys_with_a_prefix() {
-    let node = crate::txn::Node::start(3);
+    let node = crate::process::txn::Node::start(3);
     let lines: String =
         (0..2_500).map(|n| format!("{{\"key\":\"old/{n}\",\"value\":\"\"}}\n")).collect();
     let file = node.dir.join("keys");

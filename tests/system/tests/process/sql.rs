@@ -11,10 +11,10 @@ use aspen_tables::component::append_schemas;
 use aspen_tests::guests::component;
 use serde_json::{Value as Json, json};
 
-use crate::server::{ASPEN, aspen, path, require, run};
-use crate::tables::{now, write};
-use crate::top::Terminal;
-use crate::txn::Node;
+use crate::process::server::{ASPEN, aspen, path, require, run};
+use crate::process::tables::{now, write};
+use crate::process::top::Terminal;
+use crate::process::txn::Node;
 
 /// Creates a table from `NAME TYPE` pairs, in which a type is JSON or a word.
 pub fn create(node: &Node, name: &str, fields: &str, key: &[&str], indexes: Json) {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value as Json;
 
-use crate::server::{ASPEN, Server, aspen, path, reported, run};
+use crate::process::server::{ASPEN, Server, aspen, path, reported, run};
 
 #[test]
 fn process_status_lists_problems_and_remedies_first() {

@@ -7,8 +7,8 @@ use aspen_tables::component::append_schemas;
 use aspen_tests::guests::component;
 use serde_json::{Value as Json, json};
 
-use crate::server::aspen;
-use crate::txn::Node;
+use crate::process::server::aspen;
+use crate::process::txn::Node;
 
 const ADA: &str = r#"{"directory":"d","id":1,"name":"Ada","email":"a@x","city":"Rome"}"#;
 const ADA_KEY: &str = r"@table/account/row/{d}\x15\x01";

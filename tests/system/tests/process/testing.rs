@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::server::{ASPEN, guests, reported};
+use crate::process::server::{ASPEN, guests, reported};
 
 /// Enables only the Unicode classes of `regex`, since its other features are not needed here and
 /// are slow to compile.

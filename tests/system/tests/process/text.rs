@@ -2,8 +2,8 @@
 
 use aspen_tests::guests;
 
-use crate::server::{Server, aspen, path, run};
-use crate::txn::Node;
+use crate::process::server::{Server, aspen, path, run};
+use crate::process::txn::Node;
 
 /// Uploads an example's component under its name.
 fn upload(node: &Node, example: &str) {

@@ -4,8 +4,8 @@ use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::server::{ASPEN, path, require, run};
-use crate::txn::Node;
+use crate::process::server::{ASPEN, path, require, run};
+use crate::process::txn::Node;
 
 #[test]
 fn process_top_shows_the_cluster_on_a_terminal_and_exits() {

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use aspen_client::Client;
 
-use crate::server::{Server, aspen, path, reported, run};
+use crate::process::server::{Server, aspen, path, reported, run};
 
 /// A single-node, single-shard cluster in a temporary directory.
 pub struct Node {

@@ -5,7 +5,7 @@ use std::path::Path;
 use aspen_tests::tamper::{connect, state_file};
 use serde_json::Value as Json;
 
-use crate::server::{Server, path, run};
+use crate::process::server::{Server, path, run};
 
 /// Removes a key from a stopped node's shard file, leaving valid checksums.
 fn lose(dir: &Path, node: u32, shard: u64, key: &str) {

@@ -13,7 +13,7 @@ use aspen_node::{NodeHandler, Timing};
 use aspen_protocol::{ChangesRequest, ErrorReply, Request, Response, ScanRequest, Timed};
 use aspen_tests::cluster::{Cluster, from_node};
 
-use crate::clients::about_keys;
+use crate::cluster::clients::about_keys;
 
 const SHARD: ShardId = ShardId::new(0);
 const CURRENT: LayoutId = LayoutId::FIRST;

@@ -9,7 +9,7 @@ use aspen_tables::guest::Operation::{Insert, NextId};
 use aspen_tests::tables::{ITEM, args, audit, component, edited_component, execute, row, schema};
 
 use super::{assert_fails, set_quota, start, upload};
-use crate::tenants::tenant;
+use crate::cluster::tenants::tenant;
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -8,9 +8,9 @@ use rusqlite::Connection;
 use serde_json::json;
 
 use super::{create, load};
-use crate::server::{aspen, reported};
-use crate::tables::write;
-use crate::txn::Node;
+use crate::process::server::{aspen, reported};
+use crate::process::tables::write;
+use crate::process::txn::Node;
 
 const FIELDS: &str = r#"s string; i s32; u u64; t {"option":"string"}; f {"option":"f32"};
     d {"option":{"decimal":[6,2]}}; at {"option":"timestamp"}; b bool; e {"enum":["Hi","Lo"]};

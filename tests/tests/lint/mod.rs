@@ -6,8 +6,6 @@
 //! Out of scope: anything that clippy checks (see the root `Cargo.toml`). Start reading at
 //! `layers.rs`.
 
-#![cfg(not(madsim))]
-
 mod sources;
 
 mod edges;

@@ -13,8 +13,6 @@
 //! last variant, pass without a new set. Out of scope: running two released binaries together, and
 //! fuel (`host/functions/tests/golden`). The policy is in `docs/reference/compatibility.md`.
 
-#![cfg(not(madsim))]
-
 mod backups;
 mod components;
 mod content;

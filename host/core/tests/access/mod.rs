@@ -1,12 +1,6 @@
 //! Tests that each kind of request needs exactly the expected permissions. Also covers patterns and
 //! access list changes.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
 use std::collections::BTreeSet;
 
 use aspen_core::access::{AccessChange, AuditKind, Grant, Permission, Signature};
@@ -32,8 +26,6 @@ mod list;
 mod quotas;
 mod redact;
 mod shares;
-#[path = "../shard/mod.rs"]
-mod shard;
 
 const SHARD: ShardId = ShardId::new(0);
 

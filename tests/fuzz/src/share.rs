@@ -35,6 +35,7 @@ impl Share {
     ///
     /// # Panics
     /// If `ASPEN_SHARE` is set and is not of the form `k/n`.
+    #[expect(clippy::panic, reason = "a test fails by a panic")]
     pub fn of_this_run() -> Share {
         match std::env::var(VARIABLE) {
             Ok(text) => text.parse().unwrap_or_else(|error| panic!("{VARIABLE}: {error}")),

@@ -16,16 +16,6 @@
 //!
 //! New cases may be added to a profile, but changing existing lines requires a new version.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
-#[path = "../guest/mod.rs"]
-mod guest;
-
 mod boundaries;
 mod faults;
 mod host_calls;
@@ -41,6 +31,7 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::{env, fs, thread};
 
+use crate::guest::Shard;
 use aspen_core::apply::apply;
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Entry};
@@ -51,7 +42,6 @@ use aspen_core::state::{Model, State};
 use aspen_core::val::{Val, encode_vals};
 use aspen_functions::{Level, Options, PROFILE_VERSION, STACK_BYTES};
 use bytes::Bytes;
-use guest::Shard;
 
 /// The digest that replicas compare, after every call has been applied to an empty shard.
 const DIGEST: &str = "1bf8c55c37dffe5c";

@@ -7,13 +7,6 @@
 //!
 //! `nodes` has shared helpers; every other file tests one kind of fault.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
 mod disk;
 mod distance;
 mod kills;

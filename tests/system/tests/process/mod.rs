@@ -3,13 +3,6 @@
 //!
 //! `server` manages the processes; every other file covers one group of commands.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::unreachable,
-    reason = "a test fails by a panic, also in its helper functions"
-)]
-
 mod access;
 mod address;
 mod backup;

@@ -1,8 +1,6 @@
 //! Fuzz tests: every decoder of untrusted input returns a value or a typed error.
 
-#![cfg(not(madsim))]
-
-use aspen_tests::fuzz::Counting;
+use aspen_fuzz::Counting;
 
 mod access;
 mod codec;

@@ -1,9 +1,6 @@
 //! Tests on real in-process clusters over iroh, with one module per guarantee.
 //!
-//! They share one binary, because each binary that links a node takes a minute to build. Tests that
-//! kill real processes are in `tests/system/tests`.
-
-#![cfg(not(madsim))]
+//! Tests that kill real processes are in `tests/system/tests`.
 
 mod access;
 mod batches;

@@ -3,8 +3,6 @@
 //! Operations use any declaration that is still valid, while index builds and migrations advance a
 //! few rows at a time, fail or are canceled. Out of scope: shards, which the simulator covers.
 
-#![cfg(not(madsim))]
-
 mod world;
 mod operations;
 mod changes;
@@ -15,7 +13,7 @@ use std::collections::BTreeSet;
 use aspen_tests::history::Choices;
 use proptest::prelude::*;
 
-use crate::world::World;
+use crate::table_model::world::World;
 
 /// The situations that the generated histories must reach.
 const SITUATIONS: [&str; 17] = [

@@ -1,0 +1,29 @@
+//! The integration tests of the state machine. `shard` and `cross_shard` are their helpers.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::unreachable,
+    reason = "a test fails by a panic, also in its helper functions"
+)]
+
+mod cross_shard;
+mod shard;
+
+mod access;
+mod apply;
+mod changes;
+mod copies;
+mod group_commit;
+mod names;
+mod placement;
+mod profile;
+mod reshard;
+mod route;
+mod state_hash;
+mod timers;
+mod transact;
+mod two_phase;
+mod two_phase_outcomes;
+mod uploads;
+mod val;
