@@ -12,6 +12,7 @@ mod edges;
 mod headers;
 mod links;
 mod sdk_reference;
+mod targets;
 mod weight;
 mod vocabulary;
 mod width;
