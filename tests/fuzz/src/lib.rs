@@ -8,5 +8,14 @@ mod allocator;
 mod inputs;
 pub mod share;
 
-pub use allocator::{Counting, allocated};
-pub use inputs::{Mutation, mutated, mutation};
+use proptest::test_runner::Config;
+
+pub use crate::allocator::{Counting, allocated};
+pub use crate::inputs::{Mutation, mutated, mutation};
+use crate::share::Share;
+
+/// Returns the settings of a property test that runs `all` cases in `make test-all`, and its
+/// [`Share`] of them otherwise. Every run draws new cases.
+pub fn cases(all: u32) -> Config {
+    Config::with_cases(Share::of_this_run().cases(all))
+}

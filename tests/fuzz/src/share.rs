@@ -1,4 +1,4 @@
-//! Partitions seeds and injected bugs among several test runs.
+//! Partitions seeds, injected bugs and fuzz cases among several test runs.
 //!
 //! Each run covers one subset, called a share, which the hash of the Git commit selects. Guarantees
 //! that the shares together cover each seed and bug exactly once, and that a commit always gets the
@@ -53,6 +53,11 @@ impl Share {
         let count = all.end - all.start;
         let start = |index: u64| all.start + count * index / self.of;
         start(self.index)..start(self.index + 1)
+    }
+
+    /// Returns how many of `all` random cases this share runs. Each share runs at least one.
+    pub fn cases(self, all: u32) -> u32 {
+        u64::from(all).div_ceil(self.of) as u32
     }
 
     /// Returns true if the list item at index `position` belongs to this share.
@@ -111,6 +116,13 @@ mod tests {
             let takers = (900..900 + SHARES).filter(|n| Share::of_commit(*n).has(position));
             assert_eq!(takers.count(), 1, "bug {position}");
         }
+    }
+
+    #[test]
+    fn shares_run_at_least_all_cases_together() {
+        let share = Share::of_commit(7);
+        assert_eq!([1, 12, 13, 60_000].map(|all| share.cases(all)), [1, 1, 2, 5_000]);
+        assert_eq!(Share::ALL.cases(60_000), 60_000);
     }
 
     #[test]

@@ -16,7 +16,7 @@ fn valid() -> Vec<Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(20_000))]
+    #![proptest_config(aspen_fuzz::cases(20_000))]
 
     #[test]
     fn fuzz_mutated_batches(bytes in mutated(valid())) {

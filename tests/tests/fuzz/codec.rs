@@ -489,7 +489,7 @@ fn fuzz_codec_seed_corpus_is_valid() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(60_000))]
+    #![proptest_config(aspen_fuzz::cases(60_000))]
 
     #[test]
     fn fuzz_codec_random_bytes(bytes in prop::collection::vec(any::<u8>(), 0..300)) {

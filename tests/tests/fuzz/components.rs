@@ -14,6 +14,7 @@ use aspen_core::state::{Model, State};
 use aspen_core::val::{Val, encode_vals};
 use aspen_functions::{CompileError, Options, STACK_BYTES, WasmFunctions, check};
 use aspen_fuzz::mutated;
+use aspen_fuzz::share::Share;
 use aspen_tests::guests::component;
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -22,8 +23,8 @@ use proptest::test_runner::TestRunner;
 /// Time limit for validating a component. It is far longer than validation takes in a debug build
 /// on a busy machine.
 const CHECK_MAX: Duration = Duration::from_secs(5);
-/// Maximum number of valid components to compile, since compiling is the slowest step.
-const COMPILED_MAX: usize = 100;
+/// Maximum number of valid components that all shares compile, since that is the slowest step.
+const COMPILED_MAX: u32 = 100;
 
 /// A component with one function and most kinds of sections, small enough that mutations hit every
 /// section.
@@ -61,7 +62,7 @@ fn checked(bytes: &[u8]) -> bool {
 }
 
 fn runner(cases: u32) -> TestRunner {
-    TestRunner::new(ProptestConfig::with_cases(cases))
+    TestRunner::new(aspen_fuzz::cases(cases))
 }
 
 /// Calls each function three times on both engines.
@@ -100,9 +101,10 @@ fn fuzz(valid: Vec<u8>, cases: u32) {
     let [functions, fresh] = [false, true].map(|fresh_instances| {
         WasmFunctions::new(Options { fresh_instances, ..Options::default() }).unwrap()
     });
+    let compiled_max = Share::of_this_run().cases(COMPILED_MAX);
     let (passed, unfit) = (Cell::new(0), Cell::new(0));
     let one = |bytes: Vec<u8>| {
-        if checked(&bytes) && passed.get() < COMPILED_MAX {
+        if checked(&bytes) && passed.get() < compiled_max {
             passed.set(passed.get() + 1);
             let (hash, bytes) = (ComponentHash::of(&bytes), Bytes::from(bytes));
             match functions.compile(&hash, &bytes, &|| false) {
@@ -119,7 +121,7 @@ fn fuzz(valid: Vec<u8>, cases: u32) {
         Ok(())
     };
     runner(cases).run(&mutated(vec![valid]), one).unwrap();
-    println!("{} of {cases} passed and were compiled, {} unfit", passed.get(), unfit.get());
+    println!("{} passed and were compiled, {} unfit", passed.get(), unfit.get());
 }
 
 /// This bug was found by a mutation that duplicated an alias, giving the export an import's index.

@@ -66,7 +66,7 @@ fn check(bytes: &[u8], portion: usize) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(50_000))]
+    #![proptest_config(aspen_fuzz::cases(50_000))]
 
     #[test]
     fn fuzz_frames_random_streams_end_in_frames_or_errors(

@@ -108,7 +108,7 @@ fn fuzz_texts_checksums_match_the_real_encoder() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(40_000))]
+    #![proptest_config(aspen_fuzz::cases(40_000))]
 
     #[test]
     fn fuzz_texts_random(text in "(aspen1|scan1-|watch1-|)[a-z2-7A-Z0189 =\\PC]{0,80}") {
