@@ -11,6 +11,7 @@ use aspen_protocol::{Request, Response, Timed};
 use aspen_server::dev::DevCluster;
 use aspen_server::server::{BoundServer, Server, ServerError};
 use bytes::Bytes;
+use futures::future::join_all;
 use tempfile::TempDir;
 
 /// The test timeout, far longer than even a slow machine needs.
@@ -134,13 +135,9 @@ impl Cluster {
         }
     }
 
-    /// Stops all nodes.
+    /// Stops all nodes at the same time. One by one, each would wait for the peers that are gone.
     pub async fn stop(mut self) {
-        for server in self.servers.iter_mut() {
-            if let Some(server) = server.take() {
-                server.stop().await;
-            }
-        }
+        join_all(self.servers.drain(..).flatten().map(Server::stop)).await;
     }
 }
 

@@ -186,9 +186,15 @@ impl Power {
     }
 }
 
+/// Truncates an image or pads it with zeros. Unoptimized, `Vec::resize` writes one byte at a time.
+fn resize(image: &mut Vec<u8>, len: usize) {
+    image.truncate(len);
+    image.extend_from_slice(&vec![0; len - image.len()]);
+}
+
 fn write(image: &mut Vec<u8>, at: usize, bytes: &[u8]) {
     if image.len() < at + bytes.len() {
-        image.resize(at + bytes.len(), 0);
+        resize(image, at + bytes.len());
     }
     image[at..at + bytes.len()].copy_from_slice(bytes);
 }
@@ -207,7 +213,7 @@ impl redb::StorageBackend for Power {
 
     fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
         Ok(self.with(1, |disk| {
-            disk.view.resize(len as usize, 0);
+            resize(&mut disk.view, len as usize);
             disk.unsynced.push(Change::Length(len as usize));
         })?)
     }
@@ -234,7 +240,7 @@ fn crash(disk: &File, rng: &mut SmallRng) {
     let mut image = std::mem::take(&mut disk.durable);
     for change in std::mem::take(&mut disk.unsynced) {
         match change {
-            Change::Length(len) if rng.random_bool(0.5) => image.resize(len, 0),
+            Change::Length(len) if rng.random_bool(0.5) => resize(&mut image, len),
             Change::Length(_) => {}
             Change::Bytes(at, bytes) => {
                 for (sector, bytes) in bytes.chunks(SECTOR).enumerate() {
