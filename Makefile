@@ -171,7 +171,7 @@ image: dist
 
 ##   sim-release  run or resume this commit's sweep of 10,000 seeds, and write its page; takes hours
 sim-release: guest-toolchain
-	$(CARGO) --config .cargo/sim.toml --config .cargo/sweep.toml run --profile dist --package aspen-tests \
+	$(CARGO) --config .cargo/sim.toml --config .cargo/sweep.toml run --profile dist \
 	  --bin aspen-sim -- release --first $(if $(SEEDS),--seeds $(SEEDS)) $(if $(JOBS),--jobs $(JOBS))
 
 ##
