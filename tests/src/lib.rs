@@ -4,6 +4,7 @@
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `guests`, `sweep`, `tables`, `tamper`, `typed`: standalone inputs and tools
+//! - `timer_model`: checking the changes and runs of a timer
 //! - `history`: recording the reads and writes of clients, and checking them for strict
 //!   serializability
 //! - `hostile`: arbitrary well-formed requests from an authenticated client
@@ -22,6 +23,8 @@ pub mod tables;
 pub mod tamper;
 #[cfg(not(madsim))]
 pub mod typed;
+
+pub mod timer_model;
 
 pub mod history;
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use aspen_client::{Client, KeyRange, TimerFilter, Val};
+use aspen_tests::timer_model;
 use futures::future::try_join_all;
 
 use crate::check::{Check, Result};
@@ -61,23 +62,9 @@ async fn change(worker: &mut Worker<'_>) -> Result<Vec<(String, u32)>> {
     Ok(timers)
 }
 
-/// Returns the number of runs.
+/// Returns the number of runs. Each acknowledged change must have exactly one line.
 fn replay(lines: &str, acknowledged: u32) -> Result<u32> {
-    let (mut pending, mut runs) = (None, 0);
-    for line in lines.lines() {
-        match line.split(' ').collect::<Vec<_>>()[..] {
-            ["set", id, due] => pending = Some((id, due.parse::<u64>()?)),
-            ["cancel"] => pending = None,
-            ["ring", id, at] => match pending.take() {
-                Some((set, due)) if set == id && due <= at.parse()? => runs += 1,
-                _ => return Err("the timer fired when it was not due".into()),
-            },
-            _ => return Err("a line is corrupt".into()),
-        }
-    }
-    if pending.is_some() {
-        return Err("the timer was lost".into());
-    }
+    let runs = timer_model::replay(lines).map_err(|violation| format!("the timer {violation}"))?;
     if lines.lines().count() as u32 != acknowledged + runs {
         return Err(format!("{acknowledged} changes were acknowledged").into());
     }

@@ -12,6 +12,7 @@ use madsim::time::{Instant, sleep};
 
 use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 use crate::sim::workloads::stamps;
+use crate::timer_model;
 
 const PREFIX: &str = "timer/";
 const REPEATING: &str = "repeating-timer";
@@ -69,19 +70,10 @@ async fn repair(client: &Client) -> Result<usize, Error> {
 
 /// Checks the history of one name against the model.
 fn replay(Item { key, record }: &Item) {
-    let (history, mut pending) = (String::from_utf8_lossy(record.value.as_bytes()), None);
-    let time = |text: &str| text.parse::<u64>().expect("the probe writes numbers");
-    for line in history.lines() {
-        match line.split(' ').collect::<Vec<_>>()[..] {
-            ["set", id, due] => pending = Some((id, time(due))),
-            ["ring", id, at] => {
-                let is_due = pending.take().is_some_and(|(set, due)| set == id && due <= time(at));
-                assert!(is_due, "timers: {key} fired when it was not due: {history:?}");
-            }
-            _ => pending = None,
-        }
+    let history = String::from_utf8_lossy(record.value.as_bytes());
+    if let Err(violation) = timer_model::replay(&history) {
+        panic!("timers: {key} {violation}: {history:?}");
     }
-    assert!(pending.is_none(), "timers: {key} was lost: {history:?}");
 }
 
 /// Checks that the repeating timer has counted exactly the runs that took effect.
