@@ -3,7 +3,7 @@
 //! Guarantees that the first entry after a gap is [`Command::Resume`], which gives leases a grace
 //! period. The entry is omitted if no lease needs it. A leader that regains its quorum knows how
 //! long the gap was. A new leader does not, because its predecessor may have sent heartbeats
-//! without serving, so it measures the gap from the last entry. `functions/expiry.rs` keeps that
+//! without serving, so it measures the gap from the last entry. `expiry.rs` keeps that
 //! entry recent. Out of scope: the effect on leases (`aspen_core::state::Leases`).
 
 use std::time::Duration;
