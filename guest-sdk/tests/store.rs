@@ -151,9 +151,10 @@ fn value_of_another_type_aborts_the_call() {
         assert_eq!(shard.get("other"), None);
     };
     let record: fn() = || drop(store::get_as::<Cart>("cart"));
-    check(b"\x01", record, "cannot read cart as store::Cart: it was not written by put_as");
+    let cart = "cannot read cart as integration::store::Cart";
+    check(b"\x01", record, &format!("{cart}: it was not written by put_as"));
     let longer = b"\xd9\xd9\xf7\xa1eitems\x80more";
-    check(longer, record, "cannot read cart as store::Cart: unexpected trailing bytes");
+    check(longer, record, &format!("{cart}: unexpected trailing bytes"));
     let json: fn() = || drop(store::get_json::<Cart>("cart"));
-    check(b"{}", json, "cannot read cart as store::Cart: missing field `items`");
+    check(b"{}", json, &format!("{cart}: missing field `items`"));
 }

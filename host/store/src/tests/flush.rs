@@ -138,15 +138,17 @@ fn storage_failing_flush_stops_the_replica() {
     run(async {
         let (mut machine, reader) = open_state(dir.path());
         apply(&mut machine, puts(1..=10)).await.unwrap();
-        // A missing table simulates a failing disk. A lock would too, but only after a minute.
+        // A trigger simulates a failing disk. A lock would too, but only after a minute.
         let other = super::connect(&dir.path().join("s0/state-1.db"));
-        other.execute_batch("ALTER TABLE meta RENAME TO hidden").unwrap();
+        let trigger = "CREATE TRIGGER fail BEFORE INSERT ON meta
+            BEGIN SELECT RAISE(ABORT, 'the disk failed'); END";
+        other.execute_batch(trigger).unwrap();
         let error = machine.flush().await.unwrap_err().to_string();
-        let expected = "s0/state-1.db: flush failed: no such table: meta";
+        let expected = "s0/state-1.db: flush failed: the disk failed";
         assert!(error.contains(expected), "{error}");
         assert_eq!(reader.status().failed, Some(error.clone()));
         assert_eq!(value(&reader, "k10").as_deref(), Some("10"), "what was applied is readable");
-        other.execute_batch("ALTER TABLE hidden RENAME TO meta").unwrap();
+        other.execute_batch("DROP TRIGGER fail").unwrap();
         drop(other);
         let again = apply(&mut machine, puts(11..=11)).await.unwrap_err().to_string();
         assert_eq!(again, error, "nothing is applied after a fault");
