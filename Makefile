@@ -18,8 +18,11 @@ BUILD = $(if $(filter dist,$(PROFILE)),release/build,$(CARGO) build $(FLAGS) --p
 
 # cargo-nextest runs test binaries in parallel; `cargo test` runs them one at a time.
 RUN_TESTS = $(CARGO) $(if $(shell $(CARGO) nextest --version 2>/dev/null),nextest run,test --tests --no-fail-fast)
-# Cluster tests mostly wait for elections and restarts, so one more than the cores keeps them busy.
-export NEXTEST_TEST_THREADS ?= $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
+# Cluster tests mostly wait for elections and restarts, so it takes several to keep a core busy.
+# A system test starts several processes, and some have deadlines, so fewer of them run at once.
+CORES := $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
+test: export NEXTEST_TEST_THREADS ?= $(shell expr $(CORES) + 4)
+test-system: export NEXTEST_TEST_THREADS ?= $(shell expr $(CORES) + 2)
 
 # $(call timed,NAME,COMMAND) runs the command and appends its duration to the file $STEPS, if set.
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
@@ -28,7 +31,7 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .PHONY: help demo test sim test-system setup test-all golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
   bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
-  bench-analytics test-arm system-tools guest-toolchain
+  bench-analytics test-arm system-build system-tools guest-toolchain
 
 help:
 	@sed -n 's/^## \{0,1\}//p' Makefile
@@ -39,7 +42,7 @@ demo: guest-toolchain
 	@$(call timed,demo: build,$(CARGO) build $(FLAGS) --profile $(PROFILE) --bin aspen --bin aspen-demo)
 	@$(call timed,demo: run,$(BUILT)/aspen-demo)
 
-##   test         run the unit, model, golden and cluster tests
+##   test         run the unit, model, golden and cluster tests, with 1/12 of the fuzz cases
 test: guest-toolchain
 	@$(call timed,test: build,$(CARGO) build $(FLAGS) --tests)
 	@$(call timed,test: doctests,$(CARGO) test --quiet --doc $(FLAGS))
@@ -69,16 +72,24 @@ setup:
 	@$(call timed,setup,.ci/setup $(if $(DRY_RUN),--dry-run))
 
 ##   test-system  test disk and network faults, other languages, packages and the manual's commands;
-##                PARTITION=2/3 runs the second third of the tests
-test-system: system-tools guest-toolchain
+##                runs the tests of the changed paths and 1/6 of the others; ASPEN_SHARE=1/1 runs all
+test-system: system-tools guest-toolchain system-build
+	@$(if $(CHANGED),cp $(CHANGED),.ci/changed >) target/changed-paths
+	@$(NEXTEST) list $(SYSTEM) --message-format json | .ci/select target/changed-paths > $(SELECTED)
+	@$(call timed,test-system: relay,! grep -q attacks::nat:: $(SELECTED) || .ci/tool iroh-relay --version)
+	@$(call timed,test-system: run,$(NEXTEST) run $(SYSTEM) --filterset "$$(cat $(SELECTED))")
+test-system: SELECTED = target/system-tests
+test-system: NEXTEST = .ci/tool cargo-nextest nextest
+test-system: SYSTEM = $(FLAGS) --workspace --profile system
+
+system-build:
 	@$(call timed,test-system: build,$(CARGO) build $(FLAGS) --workspace --bins --tests)
-	@$(call timed,test-system: run,.ci/tool cargo-nextest nextest run $(FLAGS) --workspace --profile system \
-	  $(if $(PARTITION),--partition count:$(PARTITION)))
 
 system-tools:
 	@.ci/setup --check
 
-##   test-all     run all three tiers, with every seed and bug, and the golden calls on an interpreter
+##   test-all     run all three tiers, with every test, seed, bug and fuzz case, and the golden calls
+##                on an interpreter
 test-all: FEATURES = --features aspen-functions/interpreter
 test-all: export ASPEN_SHARE = 1/1
 test-all: system-tools test test-system sim

@@ -25,6 +25,9 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The history shows which system tests cover the change.
+          fetch-depth: 0
       - uses: actions/setup-node@v4
         with:
           node-version: 20
@@ -34,6 +37,8 @@ jobs:
       - run: apt-get update -qq && apt-get install -y -qq python3-venv
       - run: git config --global --add safe.directory '*'
       - run: .ci/run
+        env:
+          ASPEN_BASE: ${{ github.event_name == 'push' && github.event.before || '' }}
       - uses: actions/upload-artifact@v4
         if: always()
         with:

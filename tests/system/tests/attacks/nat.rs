@@ -76,7 +76,7 @@ fn process_cluster_admits_only_a_node_that_is_connected_to_every_running_member(
 #[test]
 fn process_cluster_behind_nat_punches_holes_and_falls_back_to_the_relay() {
     let mut site = Site::new(&[Nat, Nat, SymmetricNat, SymmetricNat, Public]);
-    site.try_run("relay", "iroh-relay --version").expect("`make setup` installs iroh-relay");
+    site.try_run("relay", "iroh-relay --version").expect("`.ci/tool iroh-relay -V` builds it");
     let section = "Using a relay";
     std::fs::write(site.directory.path().join("relay.toml"), block(section, "toml")).unwrap();
     site.follow(section);
@@ -105,7 +105,7 @@ fn process_cluster_behind_nat_punches_holes_and_falls_back_to_the_relay() {
 #[test]
 fn process_cluster_gains_a_relay_survives_its_outage_and_removes_it() {
     let mut site = Site::new(&[Nat, Nat, Nat, Nat, Public]);
-    site.try_run("relay", "iroh-relay --version").expect("`make setup` installs iroh-relay");
+    site.try_run("relay", "iroh-relay --version").expect("`.ci/tool iroh-relay -V` builds it");
     let section = "Using a relay";
     std::fs::write(site.directory.path().join("relay.toml"), block(section, "toml")).unwrap();
     let commands = block(section, "console");
