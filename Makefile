@@ -44,7 +44,7 @@ demo: guest-toolchain
 
 ##   test         run the unit, model, golden and cluster tests, with 1/12 of the fuzz cases
 test: guest-toolchain
-	@$(call timed,test: build,$(CARGO) build $(FLAGS) --tests)
+	@$(call timed,test: build,$(CARGO) build $(FLAGS) --tests --config 'build.rustc-wrapper=".cargo/fast-tests"')
 	@$(call timed,test: doctests,$(CARGO) test --quiet --doc $(FLAGS))
 	@$(call timed,test: run,$(RUN_TESTS) $(FLAGS))
 
