@@ -16,6 +16,7 @@ use aspen_backup::{
 };
 use aspen_client::{Client, Error, ErrorKind, KeyRange, ScanOptions, WatchFrom, WatchOptions, ttl};
 use aspen_core::ids::{ComponentHash, Revision, ShardId};
+use aspen_fuzz::share::Share;
 use aspen_node::Timing;
 use aspen_protocol::ReplicaStatus;
 use aspen_tests::cluster::{Cluster, pause};
@@ -289,9 +290,10 @@ fn rounds() -> usize {
     std::env::var("CORRUPTION_ROUNDS").map_or(1, |it| it.parse().unwrap())
 }
 
-async fn run_cases(nodes: usize) {
+async fn run_cases(nodes: usize, share: Share) {
     // The offset gives the two cluster sizes different faults.
-    let seeds = stream::iter(nodes..nodes + rounds() * 2 * FILES.len());
+    let seeds = nodes..nodes + rounds() * 2 * FILES.len();
+    let seeds = stream::iter(seeds.filter(|seed| share.has(*seed)));
     let cases = seeds.map(|seed| Box::pin(run_case(nodes, seed)));
     let mut totals = BTreeMap::<Kind, Counts>::new();
     for (kind, counts) in cases.buffer_unordered(CONCURRENT_CASES).collect::<Vec<_>>().await {
@@ -304,12 +306,12 @@ async fn run_cases(nodes: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn corruption_on_a_single_node_never_causes_a_wrong_response() {
-    run_cases(1).await;
+    run_cases(1, Share::ALL).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn corruption_on_one_of_three_nodes_loses_nothing() {
-    run_cases(3).await;
+    run_cases(3, Share::of_this_run()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -40,7 +40,8 @@ async fn fill(client: &Client, count: usize) -> Model {
     }
     let pairs: Vec<_> = model.iter().collect();
     let mut writes = JoinSet::new();
-    for part in pairs.chunks(8) {
+    // Concurrent puts share log entries, which are slow in an unoptimized build.
+    for part in pairs.chunks(200) {
         for (key, value) in part {
             let (client, key, value) = (client.clone(), (*key).clone(), (*value).clone());
             writes.spawn(async move { client.put(key, value).await.map(drop) });

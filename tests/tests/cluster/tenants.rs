@@ -16,6 +16,7 @@ use aspen_core::ids::{
 };
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Operation, Transact};
+use aspen_fuzz::share::Share;
 use aspen_net::{IrohConfig, IrohTransport, NetError, PeerAddr, Purpose, Transport};
 use aspen_node::Timing;
 use aspen_protocol::{ErrorReply, JoinProof, Request, Response, Timed};
@@ -404,11 +405,14 @@ async fn cluster_no_request_panics_a_node() {
     let narrow = tenant(&cluster, &admin, "narrow", &PERMISSIONS).await;
     let wide = tenant(&cluster, &admin, "wide", &["admin"]).await;
     tenant(&cluster, &admin, "hostile", &["read"]).await;
+    // Each share has its own seeds, and its part of the requests.
+    let requests = Share::of_this_run().range(0..250);
+    let seeds = requests.start * 16..(requests.start + 1) * 16;
     for (tenant, is_narrow) in [(&narrow, true), (&wide, false)] {
         let lane = async |seed| {
             let mut source = Hostile::new(seed, admin.router(), component, vec![lease.id]);
             let mut choices = Choices::new(seed);
-            for _ in 0..250 {
+            for _ in requests.clone() {
                 let request = source.request();
                 let mut body = encode(&request).to_vec();
                 let is_changed = is_narrow && choices.below(4) == 0;
@@ -434,7 +438,7 @@ async fn cluster_no_request_panics_a_node() {
                 source.observe(&request.message, &response);
             }
         };
-        join_all((0..16).map(lane)).await;
+        join_all(seeds.clone().map(lane)).await;
     }
     admin.put("alive", "").await.unwrap();
     cluster.stop().await;
