@@ -15,7 +15,7 @@ use aspen_core::function::{Call, CallScope};
 use aspen_core::ids::*;
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::{ShardRouter, tag_hash};
-use aspen_core::state::{FirstRun, NewTimer, QuotaLimit, Retention, TimerFilter, TimerId};
+use aspen_core::state::{Allow, FirstRun, NewTimer, QuotaLimit, Retention, TimerFilter, TimerId};
 use aspen_core::transaction::{Claim, Fingerprint};
 use aspen_core::transaction::{
     Expectation, Expiry, Operation, OperationResult, Read, Transact, WriteOp,
@@ -289,31 +289,61 @@ impl Hostile {
         let first = self.pick(&[FirstRun::After(number), FirstRun::At(Timestamp::new(number))]);
         let limit = Some(QuotaLimit { keys: Some(number), bytes: Some(other) });
         let command = match self.choices.below(16) {
-            0..4 => Command::Point { name, component, source: Name::new("vault").ok() },
+            0..4 | 8 | 9 | 12 | 13 => return self.change_catalog(name, limit),
             4..7 => Command::SetTimer(NewTimer { call, first, every_ms: Some(other) }),
             7 => self.pick(&[Command::CancelTimer as fn(_) -> _, Command::RetryTimer])(TimerId {
                 component: call.component,
                 name: call.key,
             }),
-            8 => Command::RemoveName { name },
-            9 => Command::Canary {
-                name,
-                canary: Some((component, number as u8)),
-                source: Name::new("vault").ok(),
-            },
             10 => Command::UploadPart(UploadPart {
                 component,
                 total: number,
                 offset: other,
                 bytes: "h".into(),
             }),
-            11 => Command::FinishUpload { name, component },
-            12 => Command::SetQuota { prefix: "h/*".parse().expect("valid pattern"), limit },
-            13 => Command::Retain(Retention { ms: number, bytes: other }),
+            11 => Command::AbortUpload(component),
             14 => Command::Release { owner: Owner::new(number), leases: true },
             _ => self.pick(&[Command::Tick, Command::Unpause, Command::Resume { gap_ms: number }]),
         };
         self.write(shard, command)
+    }
+
+    fn change_catalog(&mut self, alias: Name, limit: Option<QuotaLimit>) -> Request {
+        let number = self.number();
+        let allow = Allow { breaking: self.is_rare(), ..Allow::default() };
+        let table = self.pick(&["h", "h/{", ""]).to_string();
+        let vault = Source::Alias(name("vault"));
+        let deployment = Deployment {
+            alias: alias.clone(),
+            component: self.component,
+            source: self.pick(&[
+                vault.clone(),
+                vault,
+                Source::Stored,
+                Source::Rollback,
+                Source::Bytes("h".into()),
+            ]),
+            canary: self.is_rare().then_some(number as u8),
+            allow,
+            is_dry_run: self.is_rare(),
+        };
+        let change = match self.choices.below(16) {
+            0..7 => CatalogChange::Deploy(deployment),
+            7 => CatalogChange::RemoveAlias { alias, allow },
+            8 => CatalogChange::EndCanary { alias, allow },
+            9 => CatalogChange::LimitFuel { alias, limit: Some(Fuel::new(number)) },
+            10 => CatalogChange::SetQuota { prefix: "h/*".parse().expect("valid pattern"), limit },
+            11 => CatalogChange::SetRetention(Retention { ms: number, bytes: self.number() }),
+            12 => CatalogChange::DropTable { table },
+            13 => CatalogChange::DropIndex { index: table.clone(), table },
+            14 => CatalogChange::RepairTable { table },
+            _ => {
+                let descriptor = Value::try_from("{}").expect("short value");
+                CatalogChange::RegisterTable { table, descriptor }
+            }
+        };
+        let shard = if self.is_rare() { self.any_shard() } else { ShardId::new(0) };
+        Request::ChangeCatalog { shard, request: self.id(shard), change: change.into() }
     }
 
     fn read(&mut self) -> Request {
@@ -390,7 +420,9 @@ impl Hostile {
             Request::ChangeLog { shard },
             Request::Time { shard },
             Request::Holdings { shard },
-            Request::CatalogLog { shard, after: Timestamp::new(number) },
+            Request::StoredComponents,
+            Request::Tables { shard, name: self.is_rare().then(|| "h/{".repeat(400)) },
+            Request::AwaitCatalog { shard, version: CatalogVersion::new(number) },
             Request::Verified { shard, index },
             Request::ReplayCall { shard, revision: Revision::new(number), component },
             Request::AddSignature { name: name("h0"), signature },

@@ -89,7 +89,12 @@ impl Descriptor {
         let bytes = Some(bytes).filter(|bytes| bytes.len() <= 4 * SCHEMA_BYTES_MAX);
         let parsed = bytes.and_then(|bytes| serde_json::from_slice(bytes).ok());
         let valid = parsed.filter(|it: &Descriptor| it.name == name && it.validate().is_ok());
-        valid.ok_or_else(|| Corrupt.error(format!("the stored schema of table {name} is corrupt")))
+        valid.ok_or_else(|| {
+            Corrupt.error(format!(
+                "the stored schema of table {name} is corrupt: run `aspen table check {name} \
+                 --repair`"
+            ))
+        })
     }
 
     /// Returns the stored representation, which is JSON.

@@ -3,7 +3,7 @@
 //! ```text
 //! @table/NAME/row/{TAG}(key)                               the row
 //! @table/NAME/index/INDEX/SINCE/{TAG}(fields, key)         {TAG}(key), in a local index
-//! @table/NAME/index/INDEX/SINCE/{(first)}(rest, tag, key)  {TAG}(key), in a global index
+//! @table/NAME/index/INDEX/SINCE/={(first)}(rest, tag, key) {TAG}(key), in a global index
 //! @table/NAME/index/INDEX/SINCE/{...}(fields, cell)        [count, sum]
 //! @table/NAME/sequence/{TAG}                               the last id
 //! @table/NAME/schema/{N}                                   the descriptor, once per shard
@@ -446,10 +446,11 @@ fn append_tag(key: &mut Vec<u8>, tag: &Value) -> Result<(), TableError> {
 }
 
 /// Appends any value as a tag. An escape that preserves the order keeps it from closing the braces.
+/// The `=` keeps a permission on the tag of a row from covering the entry.
 fn append_global_tag(key: &mut Vec<u8>, value: &Value, is_descending: bool) {
     let mut element = vec![];
     append(&mut element, value, is_descending);
-    key.push(b'{');
+    key.extend(b"={");
     for byte in element {
         match byte {
             b'|' => key.extend(b"|0"),

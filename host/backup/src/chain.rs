@@ -12,10 +12,10 @@
 use serde::{Deserialize, Serialize};
 use snafu::{OptionExt, ResultExt, ensure};
 
-use super::catalog::Functions;
 use super::error::*;
 use super::files::Files;
 use super::manifest::{FORMAT, Part, read, write};
+use super::metadata::Metadata;
 
 /// The subdirectory that holds a continuous backup's segments.
 pub const CHANGES: &str = "changes";
@@ -48,7 +48,7 @@ pub struct Segment {
     pub reshards: Vec<(u64, u16)>,
     /// The catalog at the end of the segment, with undo records for changes since `after`.
     #[serde(flatten)]
-    pub functions: Functions,
+    pub metadata: Metadata,
 }
 
 impl Segment {
@@ -76,7 +76,7 @@ impl Segment {
     /// Removes the segment.
     pub fn remove(&self, files: &Files) -> Result<(), BackupError> {
         let parts = self.changes.iter().chain(&self.leases).map(|part| &part.file);
-        let others = parts.chain(&self.functions.encrypted);
+        let others = parts.chain(&self.metadata.encrypted);
         // Remove the manifest first so that files left by a crash are ignored.
         let manifest = manifest_name(self.number);
         [&manifest].into_iter().chain(others).try_for_each(|name| files.remove(name))

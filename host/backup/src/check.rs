@@ -7,13 +7,13 @@ use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
 use snafu::ensure;
 
-use super::catalog::Functions;
 use super::chain::{CHANGES, Segment, numbers};
+use super::components::read_component;
 use super::error::*;
 use super::files::Files;
-use super::functions::{decrypt, read_component};
 use super::hash::RecordsHash;
 use super::manifest::{Manifest, Totals};
+use super::metadata::{Metadata, decrypt};
 use super::part::PartReader;
 use super::restore::Restorable;
 use super::restore_point::{Base, all_bases, find, ranges, valid_ranges, with_ranges};
@@ -63,9 +63,9 @@ pub fn check(files: &Files, progress: impl Fn(Totals)) -> Result<CheckReport, Ba
     }
     // Unlike a restore, a check fails if no full backup follows the last gap.
     let restorable = latest(files).and_then(|(_, time)| Restorable::find(files, Some(time)));
-    let differences = match restorable {
+    let differences = match restorable.and_then(Restorable::differences) {
         Err(_) if is_trusted => vec![],
-        latest => latest?.differences().to_vec(),
+        differences => differences?,
     };
     let ranges = ranges(files)?;
     let is_last = ranges.last().is_some_and(|(_, last)| last.get() == newest.time);
@@ -127,7 +127,7 @@ pub fn check_base(
             while reader.lease()?.is_some() {}
         }
     }
-    check_functions(files, &manifest.functions)
+    check_metadata(files, &manifest.metadata)
 }
 
 fn check_segment(
@@ -147,10 +147,10 @@ fn check_segment(
         let mut reader = PartReader::open(files, part)?;
         while reader.lease_of()?.is_some() {}
     }
-    check_functions(files, &segment.functions)
+    check_metadata(files, &segment.metadata)
 }
 
-fn check_functions(files: &Files, functions: &Functions) -> Result<(), BackupError> {
-    let functions = decrypt(files, functions)?;
-    functions.components.iter().try_for_each(|component| read_component(files, component).map(drop))
+fn check_metadata(files: &Files, metadata: &Metadata) -> Result<(), BackupError> {
+    let metadata = decrypt(files, metadata)?;
+    metadata.components.iter().try_for_each(|component| read_component(files, component).map(drop))
 }

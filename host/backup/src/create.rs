@@ -1,7 +1,7 @@
 //! Online full backups.
 //!
 //! ```text
-//! leases | time T | catalog | each shard's records as of T, up to 16 shards at a time | manifest
+//! leases | time T | components | each shard's records as of T, up to 16 shards at a time | manifest
 //! ```
 //!
 //! Guarantees a consistent snapshot across all shards: complete transactions, their dependencies,
@@ -24,12 +24,11 @@ use futures::future::try_join_all;
 use futures::stream::{StreamExt, iter};
 use snafu::{ResultExt, ensure};
 
-use super::catalog::Functions;
 use super::error::*;
 use super::files::Files;
-use super::functions;
 use super::hash::RecordsHash;
 use super::manifest::{Manifest, Part, ShardContent, Totals};
+use super::metadata::{self, Metadata};
 use super::part::{LeaseEntry, PartFiles, PartWriter, entry_of};
 use super::throttle::Throttle;
 
@@ -122,22 +121,15 @@ fn is_history_unavailable(error: &BackupError) -> bool {
         || source.is_resharded()
 }
 
-/// Saves the catalog as of the manifest's timestamp.
-async fn copy_catalog(
+/// Saves the components and the access policy. This follows the manifest's timestamp at once, because
+/// the cluster deletes a component when the catalog no longer refers to it.
+async fn copy_metadata(
     client: &Client,
     files: &Files,
     manifest: &mut Manifest,
-    has_history: bool,
 ) -> Result<(), BackupError> {
-    let time = Timestamp::new(manifest.time);
-    let mut listed = functions::copy(client, files, time).await?;
-    if !has_history && !listed.undo.is_empty() {
-        let line = "aliases or quotas changed while the backup was starting and are \
-            slightly older than the keys";
-        listed.differences.push(line.into());
-    }
-    listed.rewind(time);
-    manifest.functions = functions::encrypt(files, listed, "functions.json".into())?;
+    let listed = metadata::copy(client, files).await?;
+    manifest.metadata = metadata::encrypt(files, listed, "metadata.json".into())?;
     Ok(())
 }
 
@@ -151,7 +143,7 @@ async fn finish_from_view(
 ) -> Result<Manifest, BackupError> {
     let options = ScanOptions::default().at(ReadAt::Snapshot);
     let mut scan = client.scan(KeyRange::backed_up(), options).await?;
-    copy_catalog(client, files, &mut manifest, false).await?;
+    copy_metadata(client, files, &mut manifest).await?;
     // A view expires within minutes, so the copy is not throttled unless the operator sets a rate
     // limit.
     let throttle = Throttle::new(client, rate.or(Some(u64::MAX)));
@@ -191,8 +183,8 @@ async fn finish(
     if is_injected(Bug::ManifestFirst) {
         manifest.complete(files)?;
     }
-    if manifest.functions == Functions::default() {
-        copy_catalog(client, files, &mut manifest, true).await?;
+    if manifest.metadata == Metadata::default() {
+        copy_metadata(client, files, &mut manifest).await?;
         manifest.save_pending(files)?;
     }
     let left = manifest.missing_shards();

@@ -26,15 +26,14 @@ use futures::future::{FutureExt, Shared};
 use snafu::{ResultExt, ensure};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::catalog::Functions;
 use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
 use super::changes::BY_KEY;
 use super::check::check_base;
 use super::create::{Fallback, create_with, in_background};
 use super::error::*;
 use super::files::Files;
-use super::functions;
 use super::manifest::{Manifest, Part, Totals, is_lost_and_found};
+use super::metadata::{self, Metadata};
 use super::part::{LeaseEntry, PartFiles, PartWriter};
 use super::restore_point::{BASE, bases, find};
 
@@ -282,8 +281,8 @@ struct Follower<'a> {
     watch: Watch,
     /// The last segment. Initially a placeholder with only a start time and no token.
     last: Segment,
-    /// The catalog as of the last segment of this run, without undo records.
-    functions: Functions,
+    /// The metadata of the last segment of this run.
+    metadata: Metadata,
     /// The leases already saved in this run: the last TTL lease on each shard, and the shared
     /// leases.
     private: BTreeMap<ShardId, LeaseId>,
@@ -305,7 +304,7 @@ impl Follower<'_> {
         let number = numbers(&files)?.last().copied().unwrap_or(0);
         let last = Segment::read(&files, number).ok().filter(|_| !progress.is_broken.get());
         let from = |from| client.watch(KeyRange::backed_up(), WatchOptions::default().from(from));
-        let (functions, private, shared, router) = Default::default();
+        let (metadata, private, shared, router) = Default::default();
         if let Some((token, last)) = last.and_then(|last| Some((last.token.parse().ok()?, last))) {
             let is_expired = is_injected(Bug::ForgetStart);
             match from(if is_expired { WatchFrom::Now } else { WatchFrom::Token(token) }).await {
@@ -318,7 +317,7 @@ impl Follower<'_> {
                         files,
                         watch,
                         last,
-                        functions,
+                        metadata,
                         private,
                         shared,
                         router,
@@ -331,7 +330,7 @@ impl Follower<'_> {
         let last = Segment { recipients: files.recipients(), ..first };
         progress.since.set(Some(since));
         progress.is_broken.set(false);
-        Ok(Follower { client, files, watch, last, functions, private, shared, router })
+        Ok(Follower { client, files, watch, last, metadata, private, shared, router })
     }
 
     /// Saves segments periodically until the chain is broken. Saves a final segment when `stop`
@@ -362,10 +361,8 @@ impl Follower<'_> {
     async fn step(&mut self, progress: &Progress) -> Result<u64, BackupError> {
         let mark = self.client.watermark(KeyRange::backed_up()).await?;
         progress.time.set(mark.time.get());
-        // List the catalog after taking the watermark, so that the listing covers every alias that
-        // existed at the watermark.
-        let after = Timestamp::new(self.last.until);
-        let functions = functions::copy(self.client, &self.files, after).await?;
+        // This follows the watermark, so that it has the components of the catalog at that time.
+        let metadata = metadata::copy(self.client, &self.files).await?;
         let number = self.last.number + 1;
         let mut parts = PartFiles::new(&self.files, format!("segment-{number}"), "changes");
         let mut batch = vec![];
@@ -385,18 +382,18 @@ impl Follower<'_> {
         let until = mark.time.get();
         let reshards = self.client.layouts().into_iter().skip(1);
         let reshards = reshards.map(|it| (it.time.get(), it.router.shards())).collect();
-        let is_quiet = changes.is_empty() && leases.is_none() && functions == self.functions;
+        let is_quiet = changes.is_empty() && leases.is_none() && metadata == self.metadata;
         let last = Segment { reshards, ..self.last.clone() };
         self.last = if is_quiet && !last.token.is_empty() {
             // Extend the last segment.
             Segment { until, token, ..last }
         } else {
-            self.functions = Functions { undo: vec![], ..functions.clone() };
-            let name = format!("segment-{number}.functions.json");
-            let functions = functions::encrypt(&self.files, functions, name)?;
+            self.metadata = metadata.clone();
+            let name = format!("segment-{number}.metadata.json");
+            let metadata = metadata::encrypt(&self.files, metadata, name)?;
             let after = last.until;
             let is_first = last.token.is_empty();
-            Segment { number, is_first, after, until, token, changes, leases, functions, ..last }
+            Segment { number, is_first, after, until, token, changes, leases, metadata, ..last }
         };
         self.last.save(&self.files)?;
         Ok(change_sets)

@@ -7,9 +7,9 @@
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `error`, `files`: errors; checksummed, optionally encrypted files
-//! - `catalog`, `manifest`, `part`, `hash`, `changes`, `functions`: the contents of a backup
+//! - `metadata`, `manifest`, `part`, `hash`, `changes`, `components`: the contents of a backup
 //! - `chain`, `restore_point`: continuous backups and the points in time that they cover
-//! - `throttle`, `create`, `recovered`: creating backups
+//! - `throttle`, `create`, `rebuilt_catalog`, `recovered`: creating backups
 //! - `merge`, `restore`, `check`: restoring and verifying backups
 //! - `follow`: running a continuous backup
 
@@ -19,16 +19,17 @@ extern crate madsim_tokio as tokio;
 
 mod error;
 mod files;
-mod catalog;
+mod metadata;
 mod manifest;
 mod part;
 mod hash;
 mod changes;
-mod functions;
+mod components;
 mod chain;
 mod restore_point;
 mod throttle;
 mod create;
+mod rebuilt_catalog;
 mod recovered;
 mod merge;
 mod restore;
@@ -43,5 +44,5 @@ pub use follow::{FollowEvent, FollowOptions, follow};
 pub use hash::RecordsHash;
 pub use manifest::{Manifest, Totals};
 pub use recovered::save_recovered;
-pub use restore::Restorable;
+pub use restore::{Restorable, Restored};
 pub use restore_point::ranges;

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use snafu::{OptionExt, ResultExt, ensure};
 
-use super::catalog::Functions;
 use super::error::*;
 use super::files::Files;
+use super::metadata::Metadata;
 
 /// The backup format version that this binary reads and writes.
-pub const FORMAT: u32 = 2;
+pub const FORMAT: u32 = 3;
 
 /// The name of the manifest.
 const COMPLETE: &str = "manifest.json";
@@ -44,7 +44,7 @@ pub struct Manifest {
     /// The content of each shard, keyed by shard number.
     pub content: BTreeMap<u16, ShardContent>,
     #[serde(flatten)]
-    pub functions: Functions,
+    pub metadata: Metadata,
 }
 
 /// The content of a shard.
@@ -96,7 +96,7 @@ impl Manifest {
             shards,
             recipients: files.recipients(),
             content: BTreeMap::new(),
-            functions: Functions::default(),
+            metadata: Metadata::default(),
         }
     }
 
@@ -111,7 +111,7 @@ impl Manifest {
         let has = |starts: &[&str], file: &std::fs::DirEntry| {
             starts.iter().any(|start| file.file_name().to_string_lossy().starts_with(start))
         };
-        let is_ours = |file| has(&["begun.", "shard-", "component-", "functions.json"], file);
+        let is_ours = |file| has(&["begun.", "shard-", "component-", "metadata.json"], file);
         let is_started = found.iter().any(|file| has(&["begun."], file));
         ensure!(
             found.is_empty() || is_started && found.iter().all(is_ours),
@@ -255,11 +255,6 @@ fn checksum(covered: &[u8]) -> String {
 /// Returns true for `lost+found`, which exists at the root of a new file system.
 pub fn is_lost_and_found(file: &std::fs::DirEntry) -> bool {
     file.file_name() == "lost+found"
-}
-
-/// Returns the name of a component's file.
-pub fn component_file(hash: &str) -> String {
-    format!("component-{hash}.wasm")
 }
 
 /// Returns bytes as hex digits.

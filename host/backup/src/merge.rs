@@ -16,11 +16,11 @@ use aspen_client::{Error, ErrorKind};
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::Image;
 use aspen_core::entry::RestoredPart;
-use aspen_core::ids::{LeaseId, Owner, Revision, ShardId, Timestamp};
+use aspen_core::ids::{LeaseId, Name, Owner, Revision, ShardId, Timestamp};
 use aspen_core::key::{Key, is_internal};
 use aspen_core::placement::ShardRouter;
-use aspen_core::state::LeaseImage;
-use aspen_core::view::Record;
+use aspen_core::state::{CatalogItem, LeaseImage};
+use aspen_core::view::{Alias, Record};
 
 use super::changes::{BY_KEY, SavedChange, SavedSet};
 use super::error::*;
@@ -89,6 +89,8 @@ pub struct Read {
     /// The number of records that are not internal.
     pub application_keys: u64,
     pub hash: RecordsHash,
+    /// The aliases of the catalog.
+    pub aliases: BTreeMap<Name, Alias>,
 }
 
 /// The starting values for a restored cluster's revision and lease counters.
@@ -305,6 +307,9 @@ impl Reader {
                 };
                 record.lease = lease.lease;
             }
+        }
+        if let Some(CatalogItem::Alias(name, alias)) = CatalogItem::of_record(&key, &record.value) {
+            self.read.aliases.insert(name, alias);
         }
         self.read.totals.keys += 1;
         self.read.application_keys += u64::from(!is_internal(key.as_bytes()));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! backup | records and leases -> the first node's log, many parts at a time | read back
-//!        | settings, components | last part
+//!        | components, catalog, access policy | last part
 //! ```
 //!
 //! Guarantees that the restored data is read back and verified, and that no revision or lease ID
@@ -10,33 +10,30 @@
 //! unchanged; otherwise they get new ones. Out of scope: creating the node, which must not be
 //! serving clients yet (`join.rs`).
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use aspen_core::access::Policy;
 use aspen_core::entry::RestoredPart;
-use aspen_core::ids::Name;
 use aspen_core::ids::{ShardId, Timestamp};
-use aspen_core::key::{Key, Pattern};
+use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
-use aspen_core::state::QuotaLimit;
+use aspen_core::state::Catalog;
 use aspen_core::view::Record;
 use aspen_node::ShardedRaftNode;
+use aspen_protocol::exact_time;
 use futures::future::join;
 use futures::stream::{StreamExt, TryStreamExt, unfold};
-use snafu::ensure;
+use snafu::{ResultExt, ensure};
 use tokio::sync::mpsc;
 
-use super::catalog::Functions;
+use super::components::{Saved, activate_catalog, describe_losses, read_component};
 use super::create::in_background;
 use super::error::*;
 use super::files::Files;
-use super::functions;
 use super::hash::RecordsHash;
 use super::manifest::Totals;
 use super::merge::{Floors, Reader};
+use super::metadata::{self, Metadata};
 use super::part::RECORD_HEAD;
 use super::restore_point::{RestorePoint, find};
-use aspen_protocol::exact_time;
 
 /// Maximum number of parts (batches of restored data) being proposed to the log concurrently.
 const CONCURRENT_PARTS: usize = 8;
@@ -47,7 +44,18 @@ const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { CONCURRENT_PARTS }
 /// A restore point whose files have been located.
 pub struct Restorable {
     restore_point: RestorePoint,
-    functions: Functions,
+    metadata: Metadata,
+    components: Saved,
+}
+
+/// The result of a restore.
+#[derive(Debug)]
+pub struct Restored {
+    pub totals: Totals,
+    /// The hash of the records that were read from the backup.
+    pub hash: RecordsHash,
+    /// How the restored cluster differs from the original at the restore time.
+    pub differences: Vec<String>,
 }
 
 impl Restorable {
@@ -60,26 +68,32 @@ impl Restorable {
             }
             found => (found?, None),
         };
-        let (directory, listed) = &restore_point.functions;
-        let mut functions = functions::decrypt(directory, listed)?;
-        functions.rewind(restore_point.time);
-        functions.drop_unsaved_components();
-        functions.differences.extend(warning);
+        let (directory, listed) = &restore_point.metadata;
+        let mut metadata = metadata::decrypt(directory, listed)?;
+        metadata.differences.extend(warning);
+        // The catalog at the restore time may have components that were removed before the next
+        // listing. The previous listing has them.
+        let mut components = Saved::new();
+        components.extend(metadata.components.iter().map(|hash| (hash.clone(), directory.clone())));
         if let [last, earlier @ ..] = &restore_point.segments[..] {
-            let before = match earlier.first() {
-                Some(segment) => functions::decrypt(&restore_point.changes, &segment.functions)?,
-                None => functions::decrypt(&restore_point.base, &restore_point.manifest.functions)?,
+            let (directory, listed) = match earlier.first() {
+                Some(segment) => (&restore_point.changes, &segment.metadata),
+                None => (&restore_point.base, &restore_point.manifest.metadata),
             };
-            if before.policy != functions.policy && restore_point.time.get() < last.until {
+            let before = metadata::decrypt(directory, listed)?;
+            for hash in before.components {
+                components.entry(hash).or_insert_with(|| directory.clone());
+            }
+            if before.policy != metadata.policy && restore_point.time.get() < last.until {
                 let [from, to] = [last.after, last.until].map(|it| exact_time(Timestamp::new(it)));
                 let line = format!(
                     "the access policy is restored as of {to}; it changed after {from}, so it \
                      may differ from the policy at the restore point"
                 );
-                functions.differences.push(line);
+                metadata.differences.push(line);
             }
         }
-        Ok(Restorable { restore_point, functions })
+        Ok(Restorable { restore_point, metadata, components })
     }
 
     /// Returns the restore time.
@@ -98,49 +112,51 @@ impl Restorable {
         self.restore_point.spans_reshard()
     }
 
-    /// Describes how the restored cluster will differ from the original at the restore time.
-    pub fn differences(&self) -> &[String] {
-        &self.functions.differences
+    /// Describes how a restored cluster would differ from the original. Reads the changes, and the
+    /// records of the shard that has the catalog.
+    pub fn differences(mut self) -> Result<Vec<String>, BackupError> {
+        self.restore_point.manifest.content.retain(|shard, _| *shard == Catalog::SHARD.get());
+        Ok(self.read()?.differences)
     }
 
-    /// Returns the number of components that the restore compiles.
+    /// Returns the approximate number of components that the restore loads.
     pub fn components(&self) -> usize {
-        self.functions.mentioned().collect::<BTreeSet<_>>().len()
+        self.metadata.components.len()
     }
 
     /// Returns the access policy that will be restored.
     pub fn policy(&self) -> &Policy {
-        &self.functions.policy
-    }
-
-    /// Returns the quotas that will be restored, by prefix.
-    pub fn quotas(&self) -> &BTreeMap<Pattern, QuotaLimit> {
-        &self.functions.quotas
+        &self.metadata.policy
     }
 
     /// Reads the records as a restore does, and returns their size and hash.
     pub fn hash(self) -> Result<(Totals, RecordsHash), BackupError> {
         ensure!(!self.spans_reshard(), ReshardedSnafu);
-        let (files, _) = &self.restore_point.functions;
-        let mut components = self.functions.components.iter();
-        components.try_for_each(|hash| functions::read_component(files, hash).map(drop))?;
+        for (hash, files) in &self.components {
+            read_component(files, hash)?;
+        }
+        self.read().map(|read| (read.totals, read.hash))
+    }
+
+    fn read(self) -> Result<Restored, BackupError> {
         let router = router_of(&self.restore_point)?;
         let floors = Floors::of(&self.restore_point);
         let read = Reader::new(self.restore_point, router, floors, Box::new(|_, _| true)).read()?;
-        Ok((read.totals, read.hash))
+        let losses = describe_losses(&read.aliases, &self.components);
+        let differences = [self.metadata.differences, losses].concat();
+        Ok(Restored { totals: read.totals, hash: read.hash, differences })
     }
 
-    /// Loads the backup into a new single-node cluster and returns its records hash. If `is_paused`
-    /// is set, no timers run. Calls `progress` with the size of each part.
+    /// Loads the backup into a new single-node cluster. If `is_paused` is set, no timers run.
+    /// Calls `progress` with the size of each part.
     pub async fn restore(
         self,
         node: &ShardedRaftNode,
         is_paused: bool,
         progress: impl Fn(Totals),
-    ) -> Result<RecordsHash, BackupError> {
-        let Restorable { restore_point, functions } = self;
+    ) -> Result<Restored, BackupError> {
+        let Restorable { restore_point, metadata, components } = self;
         let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
-        let (files, _) = restore_point.functions.clone();
         let send = move |shard, part| sender.blocking_send((shard, part)).is_ok();
         let floors = Floors::of(&restore_point);
         let reader = Reader::new(restore_point, node.router(), floors, Box::new(send));
@@ -163,9 +179,16 @@ impl Restorable {
         ensure!(found == expected, KeysSnafu { found, expected });
         let found = RecordsHash::of_cluster(&node.client().await?, None, drop).await?;
         ensure!(found == read.hash, DiffersSnafu);
-        functions::restore(&files, &functions, node).await?;
-        finish(&functions, node, is_paused, floors).await?;
-        Ok(found)
+
+        activate_catalog(node, &components).await?;
+        let client = node.client().await?;
+        let copies = client.tables().rebuild_copies().await;
+        copies.context(WriteSnafu { what: "the replicated tables" })?;
+        metadata::restore_policy(&client, &metadata.policy).await?;
+        finish(node, is_paused, floors).await?;
+        let differences =
+            [metadata.differences, describe_losses(&read.aliases, &components)].concat();
+        Ok(Restored { totals: read.totals, hash: found, differences })
     }
 }
 
@@ -193,18 +216,10 @@ fn size_of(part: &RestoredPart) -> Totals {
 
 /// Resumes lease expiry and starts the timers.
 async fn finish(
-    functions: &Functions,
     node: &ShardedRaftNode,
     is_paused: bool,
     floors: Floors,
 ) -> Result<(), BackupError> {
-    let mut deployers = vec![];
-    for alias in &functions.names {
-        // The names and the hashes are valid: their components were just uploaded.
-        deployers.extend(alias.deployers.iter().filter_map(|(hash, tenant)| {
-            Some((Name::new(alias.name.as_str()).ok()?, hash.parse().ok()?, tenant.clone()))
-        }));
-    }
     // The last part of shard 0 resumes the jobs, which use all shards.
     for shard in Vec::from_iter(node.router().all()).into_iter().rev() {
         let Floors { revision, lease: last_lease } = floors;
@@ -212,7 +227,6 @@ async fn finish(
             revision,
             last_lease,
             pauses_timers: is_paused,
-            deployers: deployers.clone(),
             is_last: true,
             ..RestoredPart::default()
         };
@@ -245,7 +259,7 @@ mod tests {
         }
         let found = Restorable::find(&files, None).unwrap();
         assert_eq!(found.time().get(), 30);
-        assert!(found.differences()[0].contains("has a gap after"));
+        assert!(found.metadata.differences[0].contains("has a gap after"));
         assert!(Restorable::find(&files, Some(Timestamp::new(50))).is_err());
 
         changes.remove("segment-2.json").unwrap();

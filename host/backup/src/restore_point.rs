@@ -12,11 +12,11 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::Timestamp;
 use snafu::{ResultExt, ensure};
 
-use super::catalog::Functions;
 use super::chain::{CHANGES, Segment, numbered, numbers, readable};
 use super::error::*;
 use super::files::Files;
-use super::manifest::{Manifest, Part, ShardContent, component_file};
+use super::manifest::{Manifest, Part, ShardContent};
+use super::metadata::{Metadata, component_file};
 
 /// The name prefix of the full backups within a continuous backup.
 pub const BASE: &str = "base-";
@@ -31,8 +31,8 @@ pub struct RestorePoint {
     pub segments: Vec<Segment>,
     /// The directory of the segments.
     pub changes: Files,
-    /// Components, aliases and settings as of the restore time or later, and their directory.
-    pub functions: (Files, Functions),
+    /// The components and the access policy as of the restore time or later, and their directory.
+    pub metadata: (Files, Metadata),
 }
 
 impl RestorePoint {
@@ -78,7 +78,7 @@ pub fn all_bases(files: &Files) -> Result<Vec<Result<Base, BackupError>>, Backup
 pub fn bases(files: &Files) -> Result<Vec<Base>, BackupError> {
     let complete = |(files, manifest): Base| {
         let parts = manifest.content.values().flat_map(ShardContent::parts);
-        ensure_present(&files, parts, &manifest.functions).map(|()| (files, manifest))
+        ensure_present(&files, parts, &manifest.metadata).map(|()| (files, manifest))
     };
     let all = all_bases(files)?.into_iter().map(|base| base.and_then(complete));
     let (good, bad): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
@@ -89,15 +89,15 @@ pub fn bases(files: &Files) -> Result<Vec<Base>, BackupError> {
 fn ensure_present<'a>(
     files: &Files,
     mut parts: impl Iterator<Item = &'a Part>,
-    functions: &Functions,
+    metadata: &Metadata,
 ) -> Result<(), BackupError> {
     parts.try_for_each(|part| part.ensure_exists(files))?;
-    let components = functions.components.iter().map(|hash| component_file(hash));
-    components.chain(functions.encrypted.clone()).try_for_each(|name| files.ensure_present(&name))
+    let components = metadata.components.iter().map(|hash| component_file(hash));
+    components.chain(metadata.encrypted.clone()).try_for_each(|name| files.ensure_present(&name))
 }
 
 fn ensure_complete(changes: &Files, segment: &Segment) -> Result<(), BackupError> {
-    ensure_present(changes, segment.changes.iter().chain(&segment.leases), &segment.functions)
+    ensure_present(changes, segment.changes.iter().chain(&segment.leases), &segment.metadata)
 }
 
 /// Returns the inclusive time ranges that can be restored, oldest first. A missing or truncated
@@ -198,11 +198,11 @@ pub fn find(files: &Files, to: Option<Timestamp>) -> Result<RestorePoint, Backup
         );
         ensure_complete(&changes, segment).map_err(|error| with_ranges(files, error))?;
     }
-    let functions = match segments.first() {
-        Some(segment) => (changes.clone(), segment.functions.clone()),
-        None => (base.clone(), manifest.functions.clone()),
+    let metadata = match segments.first() {
+        Some(segment) => (changes.clone(), segment.metadata.clone()),
+        None => (base.clone(), manifest.metadata.clone()),
     };
-    Ok(RestorePoint { time: Timestamp::new(time), base, manifest, segments, changes, functions })
+    Ok(RestorePoint { time: Timestamp::new(time), base, manifest, segments, changes, metadata })
 }
 
 /// Returns true if the changes that follow `time` were never saved, as opposed to saved and lost.

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use aspen_core::ids::ShardId;
 use aspen_core::state::{Allow, Job};
 use aspen_tables::evolve::Change;
 use aspen_tables::schema::Schema;
@@ -24,8 +25,8 @@ pub struct Leases<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Functions<'a> {
     pub(crate) client: &'a Client,
-    /// Makes the schema changes that a deployment needs, unless they are disabled.
-    pub(crate) tables: Option<Tables<'a>>,
+    /// Has the observer of deployments.
+    pub(crate) tables: Tables<'a>,
     pub(crate) allow: Allow,
 }
 
@@ -43,7 +44,7 @@ pub struct Timers<'a> {
 #[derive(Clone, Copy)]
 pub struct Tables<'a> {
     pub(crate) client: &'a Client,
-    observer: &'a SchemaObserver<'a>,
+    pub(crate) observer: Option<&'a SchemaObserver<'a>>,
     pub(crate) declared: Option<&'a Schema>,
 }
 
@@ -58,6 +59,8 @@ pub enum SchemaEvent<'a> {
     Planned { table: &'a str, change: &'a Change },
     /// The state of a job that the client is waiting for.
     Job(&'a Job),
+    /// The change is committed, and the client is waiting for these shards to install it.
+    Installing(&'a [ShardId]),
     /// A check has read this many keys.
     Checked { table: &'a str, keys: u64 },
 }
@@ -66,7 +69,7 @@ impl<'a> Tables<'a> {
     /// Reports progress to `observer`.
     #[must_use]
     pub fn observed(self, observer: &'a SchemaObserver<'a>) -> Self {
-        Self { observer, ..self }
+        Self { observer: Some(observer), ..self }
     }
 
     /// Reads rows as code that declares `schema` sees them: other fields are omitted, and fields
@@ -77,8 +80,16 @@ impl<'a> Tables<'a> {
         Self { declared: Some(schema), ..self }
     }
 
+    /// Returns the client that this handle belongs to.
+    #[doc(hidden)]
+    pub fn client(self) -> &'a Client {
+        self.client
+    }
+
     pub(crate) fn notify(self, event: SchemaEvent<'_>) {
-        (self.observer)(event);
+        if let Some(observer) = self.observer {
+            observer(event);
+        }
     }
 }
 
@@ -89,23 +100,16 @@ impl fmt::Debug for Tables<'_> {
 }
 
 impl<'a> Functions<'a> {
-    /// Reports the schema changes of deployments to `observer`.
+    /// Reports the schema changes and the progress of deployments to `observer`.
     #[must_use]
     pub fn observed(self, observer: &'a SchemaObserver<'a>) -> Self {
-        Self { tables: self.tables.map(|tables| tables.observed(observer)), ..self }
+        Self { tables: self.tables.observed(observer), ..self }
     }
 
     /// Confirms effects that would otherwise prevent a deployment.
     #[must_use]
     pub fn allowing(self, allow: Allow) -> Self {
         Self { allow, ..self }
-    }
-
-    /// Changes aliases without registering tables or checking timers, as a restore does. Calls fail
-    /// if they use a table whose declaration is not registered.
-    #[must_use]
-    pub fn unchecked(self) -> Self {
-        Self { tables: None, ..self }
     }
 }
 
@@ -125,7 +129,7 @@ impl Client {
 
     /// Returns the handle for function management.
     pub fn functions(&self) -> Functions<'_> {
-        Functions { client: self, tables: Some(self.tables()), allow: Allow::default() }
+        Functions { client: self, tables: self.tables(), allow: Allow::default() }
     }
 
     /// Returns the handle for timers.
@@ -135,7 +139,7 @@ impl Client {
 
     /// Returns the handle for tables.
     pub fn tables(&self) -> Tables<'_> {
-        Tables { client: self, observer: &|_| {}, declared: None }
+        Tables { client: self, observer: None, declared: None }
     }
 
     /// Returns the handle for cluster administration.

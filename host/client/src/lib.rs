@@ -57,6 +57,7 @@ mod feeds;
 
 mod client;
 mod handles;
+mod catalog;
 
 mod writes;
 mod reads;
@@ -98,15 +99,15 @@ pub use aspen_core::function::{
     CallEndKind, CallRecord, FunctionStatistics, GuestFault, Histogram, Manifest,
 };
 pub use aspen_core::ids::{
-    Caller, ComponentHash, ComponentRef, Fuel, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId,
-    Revision, ShardId, Timestamp, Version,
+    Caller, CatalogVersion, ComponentHash, ComponentRef, Fuel, LeaseId, LogIndex, Name, NodeId,
+    Owner, ProfileId, Revision, ShardId, Timestamp, Version,
 };
 pub use aspen_core::key::{Key, KeyRange, Pattern, Value};
 pub use aspen_core::placement::{Placement, Routing, ShardRouter, TagSource};
 pub use aspen_core::refusal::Refusal;
 pub use aspen_core::state::{
-    Amount, Authority, CatalogChange, ChangeLogStatus, FirstRun, KeyLimit, LastRun, LeaseImage,
-    QuotaLimit, Retention, StateHash, Timer, TimerChange, TimerFilter, TimerId, TimerState,
+    Amount, Authority, ChangeLogStatus, FirstRun, KeyLimit, LastRun, LeaseImage, QuotaLimit,
+    Retention, StateHash, Timer, TimerChange, TimerFilter, TimerId, TimerState,
 };
 pub use aspen_core::transaction::{
     Actual, BuildError, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult,

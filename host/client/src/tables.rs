@@ -14,15 +14,14 @@
 //! ```
 
 mod replicated;
-mod catalog;
-mod batch;
-mod rewrite;
+mod descriptors;
+// Nodes copy the rows of a schema change with these two.
+#[doc(hidden)]
+pub mod batch;
+#[doc(hidden)]
+pub mod rewrite;
 mod import;
-mod copy;
 mod jobs;
-pub(crate) mod dependents;
-pub(crate) mod deploy;
-mod runner;
 mod check;
 mod tag_order;
 mod read;

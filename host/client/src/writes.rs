@@ -12,7 +12,7 @@ use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{LeaseId, RequestId, Revision, ShardId, Timestamp, Version};
 use aspen_core::placement::copy_shard;
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{JobStep, Payer};
+use aspen_core::state::{JobWrite, Payer};
 use aspen_core::transaction::{Expiry, Fingerprint, Operation, OperationResult, Transact, WriteOp};
 use aspen_protocol::Request;
 use bytes::Bytes;
@@ -142,16 +142,13 @@ impl Client {
     }
 
     /// Like [`Self::commit`], for a step of a job.
-    pub(crate) async fn commit_for(
-        &self,
-        payer: Payer,
-        transact: Transact,
-    ) -> Result<Commit, Error> {
+    #[doc(hidden)]
+    pub async fn commit_for(&self, payer: Payer, transact: Transact) -> Result<Commit, Error> {
         let (shard, is_only) = self.home(&transact)?;
         transact.check()?;
         let mut request = if is_only {
-            let step = JobStep { transact, checks_quotas: true, payer, ..JobStep::default() };
-            Request::Write { shard, request: None, command: Command::AdvanceJob(step.into()) }
+            let write = JobWrite { transact, checks_quotas: true, payer, deleted_bytes: 0 };
+            Request::Write { shard, request: None, command: Command::WriteForJob(write.into()) }
         } else {
             Request::CrossShard { shard, request: RequestId::default(), transact, payer }
         };

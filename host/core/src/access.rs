@@ -16,6 +16,7 @@ mod permission;
 mod policy;
 mod share;
 mod signature;
+mod table_scope;
 
 pub use audit::{AUDIT_PREFIX, AuditEvent, AuditKind, is_audit_range};
 pub use grant::Grant;
@@ -26,3 +27,5 @@ pub use permission::{Permission, PermissionError, RunMode};
 pub use policy::{Policy, PrincipalPolicy};
 pub use share::{Ledger, Tenant, is_within_share, share_of};
 pub use signature::Signature;
+pub(crate) use table_scope::maintains_global_entry;
+pub use table_scope::{KeyAccess, any_covers, covers, is_global_entry, table_tag};

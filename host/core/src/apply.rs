@@ -22,35 +22,40 @@ mod scope;
 mod evaluate;
 mod transact;
 mod call;
-mod components;
 mod uploads;
 mod timers;
+mod import;
+mod install;
+mod aliases;
+mod catalog_edit;
 mod jobs;
+mod catalog;
 mod prepare;
 mod idempotency;
 mod decide;
 mod restore;
-mod import;
 mod reshard;
 mod query;
 
 use byteview::ByteView;
 
-use crate::apply::components::Deploy;
 use crate::apply::effect::Effect;
+use crate::apply::uploads::Uploader;
 use crate::apply::writer::Writer;
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::codec::encode_inline;
 use crate::entry::{Command, Entry, Outcome};
 use crate::function::Functions;
-use crate::ids::{LeaseId, Owner, ProfileId, ShardId, Timestamp};
+use crate::ids::{LeaseId, Owner, ShardId, Timestamp};
 use crate::limits::EXPIRE_KEYS_MAX;
 use crate::refusal::Refusal;
-use crate::state::{CatalogItem, Header, RequestStatus, Resident, Retention, State};
+use crate::state::{Header, RequestStatus, Resident, State};
 use crate::transaction::{ConflictError, Read, check_read_set};
 use crate::view::{HostError, View};
 
+pub use aliases::deployer_of;
+pub use catalog::blocking_job;
 pub use context::Context;
 pub use effect::AppliedEntry;
 pub use evaluate::{Resolved, resolve};
@@ -65,7 +70,7 @@ pub fn apply<S: State>(
     shard: ShardId,
     entry: &Entry,
 ) -> Result<AppliedEntry, HostError> {
-    check_runs(functions, state.header().profile)?;
+    install::check_runs(functions, state.header().profile)?;
     let header = advance_clock(state, entry);
     expire(state, shard, &header)?;
 
@@ -146,7 +151,6 @@ fn expire<S: State>(state: &mut S, shard: ShardId, header: &Header) -> Result<()
     resident.sessions.expire(header.clock);
     resident.locks.expire(header.clock);
     resident.change_log.compact(header.clock);
-    resident.catalog_log.expire(resident.change_log.status().retention, header.clock);
     // The keys of a sealed shard must not change, because a reshard is copying the last of them.
     if !header.is_sealed() || is_injected(Bug::ExpireWhenSealed) {
         expire_leases(state, shard, header.clock)?;
@@ -184,13 +188,7 @@ fn run<S: State>(
         return Ok(outcome.into());
     }
 
-    let deploy = &Deploy { context, tenant: entry.tenant.as_ref() };
     match &entry.command {
-        Command::Upload(_) | Command::UploadPart(_) | Command::FinishUpload { .. }
-            if state.header().space_alarm =>
-        {
-            Ok(Refusal::DiskFull.into())
-        }
         Command::SpaceAlarm(is_raised) => {
             state.set_header(Header { space_alarm: *is_raised, ..state.header() });
             Ok(Outcome::Ticked.into())
@@ -201,7 +199,23 @@ fn run<S: State>(
             Err(refusal) => Ok(refusal.into()),
         },
         Command::Call(call) => call::run(state, functions, context, call, None),
-        Command::Upload(upload) => Ok(components::upload(state, functions, deploy, upload)?.into()),
+        Command::UploadPart(part) => {
+            Ok(uploads::part(state, context, uploader(entry), part)?.into())
+        }
+        Command::AbortUpload(component) => {
+            uploads::remove(state, &(context.caller, *component));
+            Ok(Outcome::Ticked.into())
+        }
+        Command::ChangeCatalog(checked) => {
+            Ok(catalog::change(state, functions, context, entry.tenant.as_ref(), checked)?.into())
+        }
+        Command::StoreComponent { component, version } => {
+            Ok(install::store_copy(state, context, *component, *version)?.into())
+        }
+        Command::InstallCatalog(update) => {
+            Ok(install::install(state, functions, context, update)?.into())
+        }
+        Command::RestoreCatalog => Ok(catalog::restore(state, functions, context)?.into()),
         Command::Tick if state.header().is_sealed() => Ok(Outcome::Ticked.into()),
         Command::Tick => {
             idempotency::expire(state, context)?;
@@ -209,7 +223,6 @@ fn run<S: State>(
         }
         Command::FireTimer(run) => timers::fire(state, functions, context, run),
         Command::Release { owner, leases } => release(state, context, *owner, *leases),
-        Command::SetQuota { prefix, limit } => Ok(quotas::set(state, prefix, *limit)?.into()),
         // These commands have already taken effect or are handled by the replica.
         Command::Verify | Command::Resume { .. } | Command::Noop => Ok(Outcome::Ticked.into()),
         Command::Bind { .. } | Command::Recall => Ok(Outcome::Ticked.into()),
@@ -220,59 +233,47 @@ fn run<S: State>(
         // This command's only effect is to record the outcome.
         Command::Conclude(outcome) => Ok(Outcome::clone(outcome).into()),
         Command::Forget(txns) => Ok(decide::forget(state, txns)),
-        Command::Point { name, component, source } => {
-            Ok(components::point(state, deploy, name, *component, source.as_ref())?.into())
-        }
-        Command::RemoveName { name } => Ok(components::remove(state, name)?.into()),
-        Command::Canary { name, canary, source } => {
-            Ok(components::canary(state, deploy, name, canary.as_ref(), source.as_ref())?.into())
-        }
-        Command::LimitFuel { name, limit } => {
-            Ok(components::limit_fuel(state, name, *limit)?.into())
-        }
         Command::SetTimer(new) => timers::set(state, functions, context, new),
         Command::CancelTimer(id) => timers::cancel(state, context, id),
         Command::RetryTimer(id) => timers::retry(state, context, id),
-        Command::StartJob(spec) => jobs::start(state, context, spec),
         Command::CancelJob { id, spec } => jobs::cancel(state, context, *id, spec),
-        Command::AdvanceJob(step) => jobs::advance(state, context, step),
+        Command::AdvanceJob(step) => Ok(jobs::advance(state, functions, context, step)?.into()),
+        Command::WriteForJob(write) => jobs::write(state, context, write),
         Command::Unpause => Ok(timers::unpause(state).into()),
-        Command::SwitchProfile(profile) => Ok(switch_profile(state, functions, *profile)?.into()),
-        Command::UploadPart(part) => Ok(uploads::part(state, context, part)?.into()),
-        Command::Retain(retention) => Ok(retain(state, context, *retention).into()),
-        Command::Reshard(change, step) => {
-            Ok(reshard::run(state, functions, context, *change, step)?.into())
-        }
+        Command::Reshard(change, step) => Ok(reshard::run(state, context, *change, step)?.into()),
         Command::DiscardChanges => {
             let revision = state.header().revision;
             state.resident_mut().change_log.begin_after(revision, context.time);
-            Ok(Outcome::Retained.into())
+            Ok(Outcome::Ticked.into())
         }
         Command::MeterChanges(budgets) => {
             state.resident_mut().change_log.set_budgets(budgets, context.time);
-            Ok(Outcome::Retained.into())
+            Ok(Outcome::Ticked.into())
         }
         Command::Restore(part) => restore::restore(state, context, part),
-        Command::FinishUpload { name, component } => {
-            Ok(uploads::finish(state, functions, deploy, name, *component)?.into())
-        }
     }
+}
+
+/// Returns who has sent a part of a component. Only a client's entry has a request id.
+fn uploader(entry: &Entry) -> Uploader {
+    if entry.request.is_some() { Uploader::Client } else { Uploader::Leader }
 }
 
 /// Refuses an entry if a reshard has sealed the shard, or if it was routed by another layout.
 fn check_layout(header: &Header, context: &Context, entry: &Entry) -> Result<(), Refusal> {
-    if entry.command.ignores_layout() {
+    // The parts of a component are not visible, and a new shard may need them under the seal.
+    let is_copy =
+        matches!(entry.command, Command::UploadPart(_)) && uploader(entry) == Uploader::Leader;
+    if entry.command.ignores_layout() || is_copy {
         return Ok(());
     }
-    // The parts of a component are not visible, and a new shard may need them under the seal.
-    let is_import = entry.request.is_none() && matches!(entry.command, Command::UploadPart(_));
-    if header.is_sealed() && !is_import {
+    if header.is_sealed() {
         return Err(Refusal::Sealed);
     }
 
     let current = context.router.layout();
     let is_outside_layout = context.shard != ShardId::SYSTEM && !context.router.has(context.shard);
-    let is_misrouted = entry.layout != current || (is_outside_layout && !is_import);
+    let is_misrouted = entry.layout != current || is_outside_layout;
     if is_misrouted && !is_injected(Bug::IgnoreLayout) {
         return Err(Refusal::WrongLayout { current });
     }
@@ -293,36 +294,6 @@ pub fn check_reads(
     reads::check(view, resident, header.revision, reads, true)
 }
 
-/// Returns a local failure if this binary does not support the profile.
-fn check_runs(functions: &dyn Functions, profile: ProfileId) -> Result<(), HostError> {
-    if functions.runs(profile) {
-        return Ok(());
-    }
-    let reason = format!(
-        "the shard's functions require {profile}, which this binary does not support: install a \
-         newer version of Aspen"
-    );
-    Err(HostError::new("applying", reason))
-}
-
-fn switch_profile<S: State>(
-    state: &mut S,
-    functions: &dyn Functions,
-    profile: ProfileId,
-) -> Result<Outcome, HostError> {
-    check_runs(functions, profile)?;
-    let header = Header { profile, ..state.header() };
-    state.set_header(header);
-    Ok(Outcome::ProfileSwitched { profile })
-}
-
-fn retain<S: State>(state: &mut S, context: &Context, retention: Retention) -> Outcome {
-    let revision = state.header().revision;
-    state.log_catalog(CatalogItem::Retention(state.resident().change_log.status().retention));
-    state.resident_mut().change_log.retain(retention, revision, context.time);
-    Outcome::Retained
-}
-
 fn release<S: State>(
     state: &mut S,
     context: &Context,
@@ -338,7 +309,8 @@ fn release<S: State>(
     if leases {
         state.resident_mut().leases.release(owner, context.time);
     }
-    uploads::release(state, owner);
+    uploads::remove_all(state, |upload| upload.owner == owner);
+    jobs::release(state, context, owner)?;
     timers::release(state, context, owner)
 }
 

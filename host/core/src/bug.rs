@@ -143,9 +143,6 @@ pub enum Bug {
     UnsafeAddVoter,
     /// A leader does not repair a follower that has lost log entries.
     IgnoreRollback,
-    /// A restore uses the aliases and quotas as of the end of a backup segment instead of as of
-    /// the restore time.
-    LateCatalog,
     /// A backup passes verification if its existing files match their checksums, even if other
     /// files are missing.
     TrustChecksums,
@@ -250,8 +247,18 @@ pub enum Bug {
     WatchSkipsStart,
     /// A target keeps the source's id of a TTL's lease.
     KeepLeaseId,
-    /// A new shard misses the alias changes made during the copy.
-    StaleAliases,
+    /// A reshard switches before every shard has installed the latest catalog.
+    StaleCatalog,
+    /// A shard installs the catalog only while a client waits for it.
+    UnpolledCatalog,
+    /// A change of the catalog returns before every shard has installed it.
+    EarlyCatalogReply,
+    /// A shard that a reshard has removed does not install the catalog.
+    SkipRemovedShards,
+    /// A shard keeps the aliases and quotas that the catalog no longer has.
+    KeepRemovedItems,
+    /// A deployment commits although its alias has changed since it was checked.
+    UnfencedDeployment,
     /// A quota does not count the records that a target imports.
     UncountedImports,
     /// A target stores a copy that is older than one that it has.
@@ -295,7 +302,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 135] = [
+    pub const ALL: [Bug; 139] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -358,7 +365,6 @@ impl Bug {
         Bug::AbortOnRecovery,
         Bug::UnsafeAddVoter,
         Bug::IgnoreRollback,
-        Bug::LateCatalog,
         Bug::TrustChecksums,
         Bug::ClientMovesClock,
         Bug::OwnerlessLease,
@@ -410,7 +416,12 @@ impl Bug {
         Bug::RefuseBeforeSession,
         Bug::WatchSkipsStart,
         Bug::KeepLeaseId,
-        Bug::StaleAliases,
+        Bug::StaleCatalog,
+        Bug::UnpolledCatalog,
+        Bug::EarlyCatalogReply,
+        Bug::SkipRemovedShards,
+        Bug::KeepRemovedItems,
+        Bug::UnfencedDeployment,
         Bug::UncountedImports,
         Bug::LateImport,
         Bug::ImportAfterSwitch,

@@ -3,11 +3,13 @@
 //! Their encoding is frozen by `tests/golden`.
 
 mod reshard;
+mod catalog;
 mod command;
 mod batch;
 mod outcome;
 
 pub use batch::{EntryBatch, EntryReader, decode_batch, entry_count};
-pub use command::{Command, Entry, RestoredPart, Upload, UploadPart};
+pub use catalog::{CatalogChange, CheckedChange, Deployment, Source};
+pub use command::{Command, Entry, RestoredPart, Senders, UploadPart};
 pub use outcome::{DryRun, Outcome, OutcomeKind, QueryReply};
-pub use reshard::{Aliases, Import, ReshardStep, SentPage, Settings};
+pub use reshard::{Import, ReshardStep, SentPage, Settings};

@@ -4,6 +4,7 @@
 
 mod signature;
 mod directives;
+mod compatibility;
 mod call;
 mod fault;
 mod functions;

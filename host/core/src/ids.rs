@@ -17,7 +17,7 @@ pub(crate) use hex::hex;
 pub use lease::{LeaseId, LeaseIdError};
 pub use name::{Name, NameError};
 pub use number::{
-    Fuel, LayoutId, LogIndex, NodeId, ProfileId, Revision, SessionId, ShardId, Timestamp, Version,
-    ViewId,
+    CatalogVersion, Fuel, LayoutId, LogIndex, NodeId, ProfileId, Revision, SessionId, ShardId,
+    Timestamp, Version, ViewId,
 };
 pub use request::{RequestId, TxnId};

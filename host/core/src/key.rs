@@ -7,6 +7,7 @@
 mod escape;
 mod internal;
 mod pattern;
+mod table;
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -21,9 +22,13 @@ use crate::error_text::debug_is_text;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 pub use escape::{EscapeError, escape, read_escape, unescape};
-pub(crate) use internal::{DUE_INDEX, INTERNAL_PREFIX, RESHARD, USAGE, is_shard_local};
+pub(crate) use internal::{
+    DUE_INDEX, HELD_COMPONENTS, INTERNAL_PREFIX, RESHARD, USAGE, is_shard_local,
+};
 pub use internal::{INTERNAL_KEY_MESSAGE, Kind, is_internal};
 pub use pattern::{Pattern, PatternError};
+pub use table::TABLE_PREFIX;
+pub(crate) use table::split_table_key;
 
 /// A key: 1 to 1,024 arbitrary bytes.
 #[derive(Clone, Eq, PartialOrd, Ord, Deserialize)]

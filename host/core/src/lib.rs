@@ -89,7 +89,13 @@
 //! **call**, **query** (a read-only call), **timer** (a call that the shard runs later),
 //! **fuel** (the unit of guest work), **profile** (the execution settings for functions), **guest**
 //! (a component's code), **host** (Aspen). A **name** is the string that identifies an alias;
-//! `RemoveName` and `TooManyNames` refer to aliases.
+//! `TooManyNames` refers to aliases.
+//!
+//! **Catalog.** **Catalog** (the cluster's aliases, tables, quotas and settings, stored on shard 0),
+//! **item** (one of these), **catalog version**, **change** (what a client submits), **deployment**
+//! (a change that assigns a component to an alias), **update** (the items that a shard lacks),
+//! **install** (apply an update on a shard), **descriptor** (a table's registered schema), **job**
+//! (a schema change that runs in the background), **pending component** (one that a job deploys).
 
 pub mod limits;
 pub mod error_text;

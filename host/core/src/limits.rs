@@ -78,25 +78,25 @@ pub const COMPONENT_BYTES_MAX: usize = 2 << 20;
 /// MB. Large components are uploaded in parts.
 pub const LARGE_COMPONENT_BYTES_MAX: usize = 24 << 20;
 
-/// Maximum number of large components per shard. Together they use at most 384 MiB of disk space.
+/// Maximum number of large components. Together they use at most 384 MiB on each replica.
 pub const LARGE_COMPONENTS_MAX: usize = 16;
 
 /// Maximum size of one part of a multipart upload: 1 MiB, so that a part does not delay other
 /// entries or heartbeats for long.
 pub const UPLOAD_PART_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum number of concurrent multipart uploads per shard. Together they use at most 192 MiB of
-/// disk space.
+/// Maximum number of concurrent multipart uploads. Together they use at most 192 MiB on each
+/// replica of shard 0.
 pub const UPLOADS_MAX: usize = 8;
 
 /// Idle timeout for uploads, in entry time (15 minutes). This exceeds the time that the leader may
 /// spend compiling the component before it proposes the upload's final entry.
 pub const UPLOAD_IDLE_MS: u64 = 900_000;
 
-/// Maximum number of components per shard; further uploads are rejected.
+/// Maximum number of components in the catalog; further uploads are rejected.
 pub const COMPONENTS_MAX: usize = 1000;
 
-/// Maximum number of aliases per shard; further ones are rejected.
+/// Maximum number of aliases in the catalog; further ones are rejected.
 pub const ALIASES_MAX: usize = 1000;
 
 /// Maximum number of components in an alias's history, including the current one. At the limit, the
@@ -327,8 +327,13 @@ pub const CHANGE_LOG_HOLD_BYTES_MAX: u64 = 1 << 30;
 /// a time, so it may exceed its retention by one part.
 pub const CHANGE_LOG_PARTS: u64 = 256;
 
-/// Maximum encoded size of a shard's catalog log, which must fit in one response.
-pub const CATALOG_LOG_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of the catalog's records, without the components: 4 MiB, which is about 4,000
+/// tables. A shard installs the whole catalog in one entry.
+pub const CATALOG_BYTES_MAX: usize = 4 << 20;
+
+/// Maximum encoded size of an alias, whose history has the key scope of each deployer. At the
+/// limit, the oldest components are dropped from the history.
+pub const ALIAS_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum encoded size of a log entry. Large enough for a transaction or a component, plus
 /// framing.
@@ -388,9 +393,9 @@ pub const AUDIT_EVENTS_MAX: u64 = 10_000;
 /// are evicted first.
 pub const SIGNATURES_MAX: usize = 64;
 
-/// Maximum number of quotas per shard; further quotas are rejected. Even with maximum-length
-/// prefixes, the list of quotas is 5 MiB and fits in one response.
-pub const QUOTAS_MAX: usize = 1024;
+/// Maximum number of quotas in the catalog; further quotas are rejected. Every shard keeps all of
+/// them in memory.
+pub const QUOTAS_MAX: usize = 4096;
 
 /// Maximum number of keys scanned per log entry while computing the initial usage of a new quota.
 /// Scanning this many takes a few milliseconds; later entries continue the scan.

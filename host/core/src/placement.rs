@@ -13,13 +13,14 @@ mod zones;
 mod balance;
 mod change;
 
+pub use crate::key::TABLE_PREFIX;
 pub use change::{PlacementChange, PlacementError};
 pub use map::{PLACEMENT_KEY, PlacedNode, Placement, Replicas, is_host_name, key_of};
 pub use reshard::{LayoutChange, Reshard, ReshardPhase, ShardLayout};
 pub use router::{ShardCountError, ShardRouter, range_tag, tag, tag_hash};
 pub use routing::{Routing, TagSource};
 pub use table_keys::{
-    TABLE_PREFIX, copy_on, copy_shard, copy_tag, descriptor_key, is_change_marker,
-    is_descriptor_key, is_shared_key, is_table_key, table_name,
+    copy_on, copy_shard, copy_tag, descriptor_key, is_change_marker, is_descriptor_key,
+    is_shared_key, is_table_key, table_name,
 };
 pub(crate) use table_keys::{row_tag, rows_with_tag, shard_tag};

@@ -12,7 +12,7 @@ use crate::access::share_of;
 use crate::ids::{Fuel, LayoutId, LeaseId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
-    ALIASES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, JOBS_RUNNING_MAX,
+    ALIASES_MAX, CATALOG_BYTES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, JOBS_RUNNING_MAX,
     LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX,
     METERED_UNIT_BYTES, PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READS_BYTES_MAX,
     RESULTS_BYTES_MAX, TIMER_ARGS_BYTES_MAX, TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX,
@@ -99,10 +99,10 @@ pub enum Refusal {
     /// The component is too large.
     #[snafu(display("component is {bytes} bytes; the limit is {LARGE_COMPONENT_BYTES_MAX}"))]
     ComponentTooLarge { bytes: u64 },
-    /// The shard has reached its component limit.
+    /// The catalog has reached its component limit.
     #[snafu(display(
-        "shard has reached the limit of {COMPONENTS_MAX} components or {LARGE_COMPONENTS_MAX} \
-         large components"
+        "the cluster has reached the limit of {COMPONENTS_MAX} components or \
+         {LARGE_COMPONENTS_MAX} large components: remove an alias"
     ))]
     TooManyComponents,
     /// The shard has reached its limit on concurrent multipart uploads.
@@ -111,8 +111,8 @@ pub enum Refusal {
     /// Parts of the upload are missing or do not match its hash.
     #[snafu(display("upload has missing or corrupt parts"))]
     UploadIncomplete,
-    /// The shard has reached its alias limit.
-    #[snafu(display("shard has reached the limit of {ALIASES_MAX} aliases"))]
+    /// The catalog has reached its alias limit.
+    #[snafu(display("the cluster has reached the limit of {ALIASES_MAX} aliases"))]
     TooManyNames,
     /// The shard has reached its timer limit.
     #[snafu(display(
@@ -189,8 +189,8 @@ pub enum Refusal {
         /// This shard's share of the limit.
         share: u64,
     },
-    /// The shard has reached its limit on quotas.
-    #[snafu(display("shard has reached the limit of {QUOTAS_MAX} quotas"))]
+    /// The catalog has reached its limit on quotas.
+    #[snafu(display("the cluster has reached the limit of {QUOTAS_MAX} quotas"))]
     TooManyQuotas,
     /// Another principal granted the lease.
     #[snafu(display("access denied: lease {lease} belongs to another principal"))]
@@ -300,9 +300,22 @@ pub enum Refusal {
          administrator to detach the key or to revoke the lease"
     ))]
     LeaseKeyDenied { lease: LeaseId },
+    /// The entry was prepared for another state of the catalog. The node prepares it again.
+    #[snafu(display("the catalog changed during the request: try again"))]
+    CatalogChanged,
+    /// The change would make the catalog too large.
+    #[snafu(display(
+        "the catalog has reached the limit of {CATALOG_BYTES_MAX} bytes: remove aliases, tables or \
+         quotas"
+    ))]
+    CatalogFull,
+    /// A change of the catalog would break callers, tables or timers. The reason has one line for
+    /// each effect, and names the option that allows it, if any.
+    #[snafu(display("{reason}"))]
+    Objection { reason: String },
 }
 
-/// A shard resource that is divided among tenants.
+/// A resource that is divided among tenants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Resource {
     Leases,
@@ -312,6 +325,7 @@ pub enum Resource {
     LargeComponents,
     Uploads,
     TimerBytes,
+    CatalogBytes,
 }
 
 impl fmt::Display for Resource {
@@ -324,11 +338,14 @@ impl fmt::Display for Resource {
             Self::Components => (COMPONENTS_MAX, "components"),
             Self::LargeComponents => (LARGE_COMPONENTS_MAX, "large components"),
             Self::Uploads => (UPLOADS_MAX, "unfinished uploads"),
+            Self::CatalogBytes => (CATALOG_BYTES_MAX, "bytes of aliases and table schemas"),
         };
+        let is_per_shard = matches!(self, Self::Leases | Self::Timers | Self::TimerBytes);
+        let limit = if is_per_shard { "per-shard limit" } else { "limit" };
         let share = share_of(capacity);
         write!(
             f,
-            "the per-shard limit is {share} {what} per principal and {} for all non-admin \
+            "the {limit} is {share} {what} per principal and {} for all non-admin \
              principals combined: remove some, or contact an administrator (`aspen auth holdings`)",
             capacity - share
         )
@@ -349,7 +366,7 @@ impl Refusal {
         of_session
             || matches!(self, Self::Locked { .. } | Self::AttemptOver | Self::TooManyPrepared)
             || matches!(self, Self::ComponentChanged | Self::Preempted | Self::WrongPath { .. })
-            || matches!(self, Self::Sealed)
+            || matches!(self, Self::Sealed | Self::CatalogChanged)
     }
 }
 

@@ -6,14 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::codec::encoded_len;
-use crate::entry::{Aliases, Import, SentPage, Settings};
+use crate::entry::{Import, SentPage, Settings};
 use crate::ids::{LeaseId, ShardId};
 use crate::key::{Key, KeyRange};
 use crate::limits::{RESHARD_EXPORT_PAGES, RESHARD_PAGE_BYTES, RESHARD_PAGE_KEYS};
 use crate::placement::{LayoutChange, tag_hash};
 use crate::state::{Header, LeaseImage, Leases, Resharding, Resident};
-use crate::view::{Alias, HostError, Record, View};
+use crate::view::{HostError, Record, View};
 
 /// The records that each target needs.
 #[derive(Debug, Default)]
@@ -178,33 +177,24 @@ pub fn split_lease(leases: &Leases, change: &LayoutChange, source: ShardId) -> O
     shared.find(|lease| lease_target(leases, change, source, *lease).is_none())
 }
 
-/// Returns the settings to send to each target. Leases are included only under the seal, because
-/// renewals are not in the change log.
+/// Returns the settings that a source sends to each target while attempt `sealed_by` has sealed it.
+/// They cannot be sent earlier, because the renewals of leases are not in the change log.
 pub fn settings(
     resident: &Resident,
     header: &Header,
     change: &LayoutChange,
+    sealed_by: u32,
 ) -> Vec<(ShardId, Settings)> {
     let source = header.reshard.shard;
-    let sealed_by = header.sealed_by();
-    let timers_paused = header.timers_paused && sealed_by.is_some();
-    let new = || Settings { sealed_by, timers_paused, ..Settings::default() };
+    let timers_paused = header.timers_paused;
+    let new = || Settings { sealed_by, timers_paused, leases: vec![] };
     let mut all = BTreeMap::new();
     for target in change.shards().filter(|it| timers_paused && change.is_target(*it)) {
         all.insert(target, new());
     }
-    for target in change.new_shards().filter(|_| source == ShardId::new(0)) {
-        let defaults = (header.profile, resident.change_log.status().retention);
-        all.entry(target).or_insert_with(new).defaults = Some(defaults);
-    }
-    for quota in resident.quotas.iter() {
-        for target in change.range_targets(source, &quota.prefix.prefix_range()) {
-            all.entry(target).or_insert_with(new).quotas.push((quota.prefix.clone(), quota.limit));
-        }
-    }
     let mut pages = vec![];
     let leases = &resident.leases;
-    for image in leases.shared().filter(|_| sealed_by.is_some()) {
+    for image in leases.shared() {
         let target = lease_target(leases, change, source, image.lease);
         let Some(target) = target.filter(|target| *target != source) else { continue };
         let first = leases.keys(image.lease).next();
@@ -216,23 +206,4 @@ pub fn settings(
         }
     }
     pages.into_iter().chain(all).collect()
-}
-
-/// Returns the aliases of shard 0, in pages that together cover all names.
-pub fn aliases(view: &dyn View, header: &Header) -> Result<Vec<Aliases>, HostError> {
-    let sealed_by = header.sealed_by();
-    let mut pages = vec![];
-    let mut page = Aliases { sealed_by, ..Aliases::default() };
-    let mut bytes = 0;
-    for (name, alias) in view.components().aliases()? {
-        bytes += encoded_len(&*alias);
-        page.aliases.push((name.clone(), Alias::clone(&alias)));
-        if bytes >= RESHARD_PAGE_BYTES {
-            let next = Aliases { sealed_by, after: Some(name.clone()), ..Aliases::default() };
-            pages.push(Aliases { through: Some(name), ..std::mem::replace(&mut page, next) });
-            bytes = 0;
-        }
-    }
-    pages.push(page);
-    Ok(pages)
 }

@@ -10,22 +10,24 @@ mod tombstone;
 mod upload;
 mod change_log;
 mod quota;
-mod catalog_log;
 mod resident;
 mod shard;
 mod internal;
 mod timer;
 mod timer_queue;
 mod job;
+mod catalog;
 mod model;
 mod hash;
 
-pub use catalog_log::{CatalogChange, CatalogItem, CatalogLog};
+pub use catalog::{Catalog, CatalogItem, CatalogUpdate, HeldComponents, ItemName};
 pub use change_log::{ChangeLog, ChangeLogStatus, Retention};
 pub use hash::{StateHash, Verification, hash_state};
 pub use internal::Internal;
 pub(crate) use internal::put_derived;
-pub use job::{Allow, Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask, Payer};
+pub use job::{
+    Allow, Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask, JobWrite, Payer, is_identifier,
+};
 pub use lease::{LeaseChanges, LeaseImage, Leases};
 pub use model::Model;
 pub use quota::{Amount, NextUsage, Quota, QuotaLimit, Quotas};

@@ -27,7 +27,8 @@ mod usage;
 
 pub use change::{change, list, policy};
 pub use check::{
-    allowed, check_not_expired, ensure_current, is_about_node, scope_of, stamp, try_refresh,
+    Author, allowed, author, check_not_expired, ensure_current, is_about_node, scope_of, stamp,
+    try_refresh,
 };
 pub use connections::{admit_connection, revoked};
 pub use control::AccessControl;

@@ -18,9 +18,10 @@ mod scheduler;
 mod seeds;
 mod shard_reads;
 
-pub use compile_ahead::{check_staged, compile, compile_everywhere};
+pub use compile_ahead::{compile, compile_everywhere, staged};
 pub use components::{
-    aliases, call_log, call_logs, component_part, describe, history, statistics, switch_profile,
+    aliases, call_log, call_logs, component_part, describe, history, manifest, manifest_of,
+    read_part, statistics,
 };
 pub use dependencies::Dependencies;
 pub use manifest_cache::ManifestCache;

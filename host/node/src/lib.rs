@@ -18,10 +18,11 @@
 //! - `cross_shard`: two-phase commit
 //! - `reads`: gets, scans, watches and views
 //! - `access`: RBAC, budgets and the audit log
-//! - `functions`: uploads, scheduling and queries
+//! - `functions`: compilation, scheduling and queries
 //! - `group_commit`: cross-shard transactions and calls, from the request to its outcome
 //! - `timers`: firing and listing timers
 //! - `live`: live queries
+//! - `catalog`: checking changes of the catalog, and installing it on every shard
 //! - `jobs`: schema changes that run in the background
 //! - `reshard`: changing the number of shards
 //! - `monitoring`: status, metrics and request logs
@@ -61,6 +62,7 @@ mod functions;
 mod group_commit;
 mod timers;
 mod live;
+mod catalog;
 mod jobs;
 mod reshard;
 mod monitoring;

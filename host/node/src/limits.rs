@@ -124,13 +124,6 @@ pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// shards, checks therefore become less frequent, which keeps the overhead of idle shards low.
 pub const EXPIRY_CHECK_SHARE: Duration = Duration::from_millis(1);
 
-/// How long a staging alias without a job is kept: one hour, in which a client can upload the
-/// component to every shard.
-pub const STAGING_IDLE_MS: u64 = 3_600_000;
-
-/// The interval between checks for such aliases. Each check reads all aliases.
-pub const STAGING_CHECK_INTERVAL: Duration = Duration::from_secs(60);
-
 /// How far past the node's clock an administrator's request may advance a shard's time. Clients
 /// send the latest timestamp that they have seen on other shards, and the shard catches up to it.
 /// The limit allows for nodes that disagree on the cluster's median clock after a restart. If a

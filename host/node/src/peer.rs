@@ -20,8 +20,8 @@ mod timing;
 pub use client::{PeerReplica, SendError, ShardNetwork, parse_address};
 pub use formats::PeerFormats;
 pub use leader_message::{
-    ChangedKeys, LeaderReply, LeaderRequest, ReshardError, ReshardReply, ReshardRequest,
-    SnapshotReply, SnapshotStep, ViewReply, ViewStep, Viewer,
+    CatalogReply, CatalogRequest, ChangedKeys, LeaderReply, LeaderRequest, ReshardError,
+    ReshardReply, ReshardRequest, SnapshotReply, SnapshotStep, ViewReply, ViewStep, Viewer,
 };
 pub use membership::{MemberTransport, Members, Membership, Operators, removal_notice};
 pub use message::{

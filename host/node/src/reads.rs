@@ -13,7 +13,7 @@ mod validation;
 mod view_steps;
 mod views;
 
-pub use changes::{WatchLag, catalog_log, change_log, changes};
+pub use changes::{WatchLag, change_log, changes};
 pub use historical::{historical, open_historical, reserve_view, watermark};
 pub use keys::{get_batch, scan};
 pub use layout::{await_switch, check_layout, check_shard, is_switching, outlives_layout};

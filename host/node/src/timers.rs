@@ -5,20 +5,18 @@
 //! list and charged to its author's budget. Apply ignores a run whose timer has changed, so
 //! competing leaders at worst propose no-ops.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::slice;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aspen_core::access::AccessList;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Entry, EntryBatch, Outcome};
-use aspen_core::ids::{Caller, LayoutId, Name, Owner, Revision, ShardId, Timestamp};
+use aspen_core::ids::{LayoutId, Owner, Revision, ShardId, Timestamp};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Header, QueuedTimer, Timer, TimerId, TimerPage, TimerQueue, TimerState};
 use aspen_core::view::{HostError, View};
-use aspen_net::PeerId;
 use aspen_protocol::authorize::authorize_timer;
 use aspen_protocol::{ErrorReply, cost, request};
 use bytes::Bytes;
@@ -26,7 +24,7 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, timeout};
 
-use crate::access::{self, KnownClient, Meter, budgets};
+use crate::access::{self, Author, KnownClient, Meter, budgets};
 use crate::cross_shard::{Waiter, locked_by, wait_for_writers};
 use crate::functions::{Estimate, Executor, FunctionRunner, is_preempted};
 use crate::group_commit::{GroupCommit, fire_cross_shard};
@@ -402,26 +400,14 @@ fn author_of(runner: &FunctionRunner, timer: &Timer) -> Option<Option<Arc<KnownC
     if is_injected(Bug::OrphanTimer) {
         return Some(None);
     }
-    let principal = timer.call.scope.principal.as_ref().map(|it| it.name.clone());
-    let Some(principal) = principal.or_else(|| initial_name(runner, timer.caller)) else {
-        let of_node =
-            runner.node.membership().operated_by(PeerId::from_bytes(*timer.caller.as_bytes()));
-        return of_node.is_none_or(|(_, is_member)| is_member).then_some(None);
-    };
-    let client = runner.access.grants.find_named(&principal)?;
-    access::check_not_expired(&runner.node, &client).ok()?;
-    authorize_timer(&client.grant, timer).ok()?;
-    Some(Some(client))
-}
-
-/// For a client that existed before the access list was created, returns the name that it was
-/// assigned in the list.
-fn initial_name(runner: &FunctionRunner, key: Caller) -> Option<Name> {
-    if runner.access.grants.epoch() == 0 {
-        return None;
+    let principal = timer.call.scope.principal.as_ref().map(|principal| &principal.name);
+    match access::author(&runner.access, principal, timer.caller) {
+        Author::Unrestricted => Some(None),
+        Author::Principal(client) if authorize_timer(&client.grant, timer).is_ok() => {
+            Some(Some(client))
+        }
+        Author::Principal(_) | Author::Revoked => None,
     }
-    let keys = runner.node.opener().identity.clients.iter().map(|key| Caller::new(*key.as_bytes()));
-    AccessList::bootstrap(keys.collect::<BTreeSet<_>>()).find(key).cloned()
 }
 
 /// Returns a page of a shard's timers.

@@ -5,35 +5,31 @@
 //!                                               ^------------------' locked or preempted
 //! ```
 //!
-//! Guarantees that only the leader proposes, that entries respect the size limit, and that a
-//! component is compiled before it is proposed. Out of scope: cross-shard transactions
-//! (`group_commit`).
+//! Guarantees that only the leader proposes, and that entries respect the size limit. Out of scope:
+//! cross-shard transactions (`group_commit`) and changes of the catalog (`catalog`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::encode;
-use aspen_core::entry::{Command, Entry, EntryBatch, Outcome, Upload};
+use aspen_core::entry::{Command, Entry, EntryBatch, Outcome, Senders};
 use aspen_core::function::Call;
-use aspen_core::ids::{Caller, Owner, RequestId, ShardId, Timestamp, TxnId};
-use aspen_core::limits::{COMPONENT_BYTES_MAX, ENTRY_BYTES_MAX};
+use aspen_core::ids::{Owner, RequestId, ShardId, Timestamp, TxnId};
+use aspen_core::limits::ENTRY_BYTES_MAX;
 use aspen_core::refusal::Refusal;
 use aspen_protocol::{ErrorReply, Request};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::access::{Sender, budgets, check_signature};
+use crate::access::{Sender, budgets};
 use crate::cross_shard::Waiter;
-use crate::functions::{
-    Estimate, Executor, FunctionRunner, Permit, Scheduler, check_staged, compile_everywhere,
-};
+use crate::functions::{Estimate, Executor, FunctionRunner, Permit, Scheduler};
 use crate::if_blocked::IfBlocked;
 use crate::limits::{BATCH_LOCK_WAIT, BATCHED_CALL_MAX, LOCKED_WAIT, LOG_WORK};
 use crate::monitoring::{Waits, add_elapsed};
-use crate::peer::ComponentSource;
 use crate::replica::Replica;
-use crate::replication::{LocalNode, local_leader, shed_large_write};
+use crate::replication::{local_leader, shed_large_write};
 
 /// Proposes a client's commands together and returns the result of each command.
 ///
@@ -73,7 +69,7 @@ pub async fn write(
             Admission::Admitted(estimate) => Some(estimate),
             Admission::Deferred => continue,
         };
-        match check(runner, from, &replica, id, &command).await {
+        match check(from, &replica, id, &command) {
             Ok(None) => {
                 let entry = proposal.entry(id, command);
                 writes.push(Write { position, entry, estimate, lock_waits: 0 });
@@ -309,27 +305,25 @@ impl Proposal<'_> {
 }
 
 /// Returns a refusal or an error if the write must not be proposed.
-async fn check(
-    runner: &FunctionRunner,
+fn check(
     from: &Sender<'_>,
     replica: &Replica,
     request: Option<RequestId>,
     command: &Command,
 ) -> Result<Option<Refusal>, ErrorReply> {
-    if !command.is_for_clients() || (request.is_none() && *command != Command::OpenSession) {
+    let may_send = match command.senders() {
+        Senders::Clients => true,
+        Senders::Nodes => from.client.is_none(),
+        Senders::None => false,
+    };
+    if !may_send {
+        return Err(ErrorReply::Invalid { reason: format!("a client cannot request: {command}") });
+    }
+    if request.is_none() && *command != Command::OpenSession {
         let reason = "a write requires a request id from an open session".into();
         return Err(ErrorReply::Invalid { reason });
     }
     match command {
-        // The futures are boxed because they are large and rarely needed.
-        Command::Upload(_) | Command::FinishUpload { .. } => {
-            let _guard = from.lock_uploads().await;
-            let checked = Box::pin(check_upload(&runner.node, replica, from.caller(), command));
-            let refusal = checked.await?;
-            // Check again, since the publisher may have been removed during compilation.
-            Box::pin(check_signature(&runner.access, command)).await?;
-            Ok(refusal)
-        }
         Command::Release { owner, .. } if !owner.is_admin() => {
             replica.views.release(*owner);
             Ok(None)
@@ -346,33 +340,6 @@ fn check_size(command: &Command) -> Result<(), Refusal> {
         Command::Call(call) => call.check(),
         Command::SetTimer(timer) => timer.check(),
         _ => Ok(()),
-    }
-}
-
-/// Checks and compiles an upload on all replicas before it is proposed. Returns a refusal if the
-/// parts of an upload are not complete.
-async fn check_upload(
-    node: &LocalNode,
-    replica: &Replica,
-    caller: Caller,
-    command: &Command,
-) -> Result<Option<Refusal>, ErrorReply> {
-    match command {
-        Command::Upload(Upload { bytes, .. }) => {
-            if bytes.len() > COMPONENT_BYTES_MAX {
-                let reason =
-                    format!("a component of {} bytes requires a multipart upload", bytes.len());
-                return Err(ErrorReply::Invalid { reason });
-            }
-            let source = ComponentSource::Bytes(bytes.clone());
-            Box::pin(compile_everywhere(node, replica, bytes.clone(), source)).await?;
-            Ok(None)
-        }
-        Command::FinishUpload { component, .. } => {
-            let complete = Box::pin(check_staged(node, replica, caller, *component)).await?;
-            Ok((!complete).then_some(Refusal::UploadIncomplete))
-        }
-        _ => Ok(None),
     }
 }
 

@@ -7,20 +7,18 @@
 use crate::request::Request;
 use aspen_core::access::AuditKind;
 use aspen_core::codec::encode;
-use aspen_core::entry::{Command, Upload};
+use aspen_core::entry::{CatalogChange, Command};
 use aspen_core::function::Call;
 use aspen_core::ids::ComponentHash;
 use aspen_core::limits::NODES_MAX;
 use aspen_core::placement::PlacementChange;
-use aspen_core::state::{QuotaLimit, Retention};
 
 /// Describes the cluster change that a request makes, if any.
 pub fn change_of(request: &Request) -> Option<(AuditKind, String)> {
     let kind = match request {
-        Request::Write {
-            command: Command::Retain(_) | Command::SetQuota { .. } | Command::Release { .. },
-            ..
-        } => AuditKind::Change,
+        Request::Write { command: Command::Release { .. }, .. } => AuditKind::Change,
+        Request::ChangeCatalog { change, .. } if change.alias().is_some() => AuditKind::Deploy,
+        Request::ChangeCatalog { change, .. } if change.table().is_some() => AuditKind::Deploy,
         Request::Write { .. } | Request::AddSignature { .. } => AuditKind::Deploy,
         _ => AuditKind::Change,
     };
@@ -35,6 +33,12 @@ pub fn fingerprint(bytes: &[u8]) -> String {
 fn of_request(request: &Request) -> Option<String> {
     Some(match request {
         Request::Write { command, .. } => of_command(command)?,
+        Request::ChangeCatalog { change, .. } => match &**change {
+            CatalogChange::Deploy(deployment) if deployment.is_dry_run => return None,
+            // The names may be of any length. The node rejects the change.
+            change if !change.has_valid_names() => return None,
+            change => change.to_string(),
+        },
         Request::ChangeAccess(change) => change.to_string(),
         Request::Place(PlacementChange::AddNode { address }) | Request::Join { address, .. } => {
             format!("node {address} joins")
@@ -57,7 +61,7 @@ fn of_request(request: &Request) -> Option<String> {
             format!("budget {prefix}: {units} units per second")
         }
         Request::SetBudget { prefix, units: None } => format!("budget {prefix} removed"),
-        Request::SwitchProfile { profile, .. } => format!("functions run with {profile}"),
+        Request::RaiseProtocol => "protocol version raised".into(),
         Request::AddSignature { name, signature } => {
             format!(
                 "alias {name}: sha256:{} signed by {}",
@@ -69,23 +73,7 @@ fn of_request(request: &Request) -> Option<String> {
 }
 
 fn of_command(command: &Command) -> Option<String> {
-    let points = |name, component| format!("alias {name} points to sha256:{component}");
     Some(match command {
-        Command::Upload(Upload { name, bytes }) => points(name, ComponentHash::of(bytes)),
-        Command::FinishUpload { name, component } | Command::Point { name, component, .. } => {
-            points(name, *component)
-        }
-        Command::Canary { name, canary: Some((component, percent)), .. } => {
-            format!("alias {name} sends {percent}% to sha256:{component}")
-        }
-        Command::LimitFuel { name, limit: Some(limit) } => {
-            format!("alias {name} has a fuel limit of {}", limit.get())
-        }
-        Command::LimitFuel { name, limit: None } => {
-            format!("alias {name} has the default fuel limit")
-        }
-        Command::Canary { name, canary: None, .. } => format!("alias {name} has no canary"),
-        Command::RemoveName { name } => format!("alias {name} removed"),
         Command::SetTimer(new) => {
             let Call { component, key, function, .. } = &new.call;
             let fingerprint = fingerprint(&encode(new));
@@ -95,19 +83,15 @@ fn of_command(command: &Command) -> Option<String> {
         Command::RetryTimer(id) => format!("timer {} of {} retried", id.name, id.component),
         Command::Release { owner, leases: false } => format!("owner {owner} released"),
         Command::Release { owner, leases: true } => format!("owner {owner} released, with leases"),
-        Command::StartJob(spec) if spec.is_valid() => format!("job started: {spec}"),
         Command::CancelJob { id, .. } => format!("job {id} canceled"),
-        Command::StartJob(_) | Command::AdvanceJob(_) => return None,
         Command::Unpause => "timers unpaused".into(),
-        Command::Retain(Retention { ms, bytes }) => format!("retention {ms} ms, {bytes} bytes"),
-        Command::SetQuota { prefix, limit: Some(QuotaLimit { keys, bytes }) } => {
-            let text = |limit: &Option<u64>| limit.map_or("any".into(), |limit| limit.to_string());
-            format!("quota {prefix}: {} keys, {} bytes", text(keys), text(bytes))
-        }
-        Command::SetQuota { prefix, limit: None } => format!("quota {prefix} removed"),
         Command::OpenSession | Command::Transact(_) | Command::Call(_) => return None,
-        Command::UploadPart(_) | Command::Bind { .. } | Command::Recall => return None,
-        // Clients cannot send these; see `Command::is_for_clients`.
+        Command::UploadPart(_) | Command::AbortUpload(_) => return None,
+        Command::Bind { .. } | Command::Recall => return None,
+        // Clients cannot send these; see `Command::senders`.
+        Command::AdvanceJob(_) | Command::WriteForJob(_) => return None,
+        Command::ChangeCatalog(_) | Command::InstallCatalog(_) => return None,
+        Command::StoreComponent { .. } | Command::RestoreCatalog => return None,
         Command::Reserve(_) | Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             return None;
         }
@@ -116,7 +100,7 @@ fn of_command(command: &Command) -> Option<String> {
         | Command::DiscardChanges
         | Command::MeterChanges(_) => return None,
         Command::Noop | Command::Conclude(_) | Command::Forget(_) => return None,
-        Command::Tick | Command::SwitchProfile(_) | Command::Verify => return None,
+        Command::Tick | Command::Verify => return None,
         Command::Resume { .. } | Command::Restore(_) | Command::FireTimer(_) => return None,
     })
 }

@@ -8,12 +8,12 @@
 use crate::parameters::{ChangesRequest, ScanRequest};
 use crate::request::Request;
 use aspen_core::access::{Grant, Permission, RunMode};
-use aspen_core::entry::Command;
+use aspen_core::entry::{CatalogChange, Command};
 use aspen_core::function::Call;
 use aspen_core::ids::{ComponentRef, ShardId};
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::key_of;
-use aspen_core::state::Timer;
+use aspen_core::state::{JobSpec, Timer, is_identifier};
 use aspen_core::transaction::{Operation, Read, Transact};
 
 /// Checks a request against a grant. The error is the first missing permission.
@@ -28,7 +28,13 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
             Ok(())
         }
         Request::Components | Request::Quotas { .. } | Request::Time { .. } => Ok(()),
-        Request::Jobs { .. } => Ok(()),
+        Request::Jobs { .. } | Request::Tables { name: None, .. } => Ok(()),
+        Request::Tables { name: Some(table), .. } if is_identifier(table) => {
+            grant.describe_table(table)
+        }
+        Request::Tables { .. } => grant.read_range(&KeyRange::all()),
+        Request::ChangeCatalog { change, .. } => change_catalog(grant, change),
+        Request::AwaitCatalog { .. } => either(grant.deploy_any(), grant.write_any()),
         Request::AddSignature { name, .. } => grant.deploy(name),
         Request::Audit { .. } | Request::SetBudget { .. } => grant.require(Permission::Admin),
         // View ids are random, so only the client that opened the view knows its id.
@@ -45,7 +51,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         }
         Request::Leases { .. }
         | Request::Component { .. }
-        | Request::CatalogLog { .. }
+        | Request::StoredComponents
         | Request::Policy => grant.require(Permission::Backup),
         Request::Timers { filter, .. } => either(
             manage_timers(grant, filter.component.as_ref()),
@@ -53,7 +59,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         ),
         Request::Join { address, proof: Some(_), .. } => join(grant, address),
         Request::Join { .. } | Request::Holdings { .. } => grant.require(Permission::Admin),
-        Request::Place(_) | Request::SwitchProfile { .. } | Request::ChangeAccess(_) => {
+        Request::Place(_) | Request::RaiseProtocol | Request::ChangeAccess(_) => {
             grant.require(Permission::Admin)
         }
         Request::Verify { .. } | Request::Verified { .. } => grant.require(Permission::Admin),
@@ -122,10 +128,7 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::Bind { .. } | Command::Recall => grant.write_or_call_any(),
         Command::Transact(it) => transact(grant, it),
         Command::Call(call) => run(grant, RunMode::Call, call),
-        Command::Upload(upload) => grant.deploy(&upload.name),
-        Command::UploadPart(_) => grant.deploy_any(),
-        Command::FinishUpload { name, .. } | Command::RemoveName { name } => grant.deploy(name),
-        Command::Point { name, .. } | Command::Canary { name, .. } => grant.deploy(name),
+        Command::UploadPart(_) | Command::AbortUpload(_) => grant.deploy_any(),
         Command::SetTimer(new) => {
             manage_timers(grant, Some(&new.call.component))?;
             run(grant, RunMode::Call, &new.call)
@@ -133,20 +136,14 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::CancelTimer(id) | Command::RetryTimer(id) => {
             manage_timers(grant, Some(&id.component))
         }
-        Command::StartJob(spec) | Command::CancelJob { spec, .. } => {
-            spec.alias().map_or(Ok(()), |alias| grant.deploy(alias))?;
-            spec.keys().into_iter().try_for_each(|keys| {
-                grant.require(Permission::Read(keys.clone()))?;
-                grant.require(Permission::Write(keys))
-            })
+        Command::CancelJob { spec, .. } => authorize_job(grant, spec),
+        Command::Unpause | Command::Release { .. } => grant.require(Permission::Admin),
+        // Clients cannot send these; see `Command::senders`.
+        Command::AdvanceJob(_) | Command::WriteForJob(_) => grant.require(Permission::Admin),
+        Command::ChangeCatalog(_) | Command::InstallCatalog(_) => grant.require(Permission::Admin),
+        Command::StoreComponent { .. } | Command::RestoreCatalog => {
+            grant.require(Permission::Admin)
         }
-        Command::Retain(_)
-        | Command::AdvanceJob(_)
-        | Command::LimitFuel { .. }
-        | Command::SetQuota { .. }
-        | Command::Unpause
-        | Command::Release { .. } => grant.require(Permission::Admin),
-        // Clients cannot send these; see `Command::is_for_clients`.
         Command::Reserve(_) | Command::Prepare(_) | Command::Decide(_) | Command::Finish(_) => {
             grant.require(Permission::Admin)
         }
@@ -156,13 +153,43 @@ fn write(grant: &Grant, command: &Command) -> Result<(), Permission> {
         Command::Reshard(..) | Command::DiscardChanges | Command::MeterChanges(_) => {
             grant.require(Permission::Admin)
         }
-        Command::Tick | Command::SwitchProfile(_) | Command::Verify => {
-            grant.require(Permission::Admin)
-        }
+        Command::Tick | Command::Verify => grant.require(Permission::Admin),
         Command::Resume { .. } | Command::Restore(_) | Command::FireTimer(_) => {
             grant.require(Permission::Admin)
         }
     }
+}
+
+/// A deployment also needs permissions on its component's tables, which the node checks once it has
+/// read the component.
+fn change_catalog(grant: &Grant, change: &CatalogChange) -> Result<(), Permission> {
+    match change {
+        CatalogChange::Deploy(deployment) => grant.deploy(&deployment.alias),
+        CatalogChange::EndCanary { alias, .. } | CatalogChange::RemoveAlias { alias, .. } => {
+            grant.deploy(alias)
+        }
+        // A permission with an invalid name could not be reported.
+        _ if !change.has_valid_names() => grant.require(Permission::Admin),
+        CatalogChange::DropTable { table }
+        | CatalogChange::DropIndex { table, .. }
+        | CatalogChange::RegisterTable { table, .. }
+        | CatalogChange::RepairTable { table } => grant.change_table(table),
+        CatalogChange::LimitFuel { .. }
+        | CatalogChange::SetQuota { .. }
+        | CatalogChange::SetRetention(_)
+        | CatalogChange::SwitchProfile(_) => grant.require(Permission::Admin),
+    }
+}
+
+/// Checks that the grant allows a job. Called when it starts, while it runs, and when it commits.
+pub fn authorize_job(grant: &Grant, spec: &JobSpec) -> Result<(), Permission> {
+    if let Some(alias) = spec.alias() {
+        grant.deploy(alias)?;
+    }
+    spec.keys().into_iter().try_for_each(|keys| {
+        grant.require(Permission::Read(keys.clone()))?;
+        grant.require(Permission::Write(keys))
+    })
 }
 
 /// Checks that the grant still allows the request that led to a timer. Called before each run.

@@ -7,7 +7,7 @@
 use crate::error::ErrorReply;
 use crate::request::{Request, Response};
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Outcome};
+use aspen_core::entry::{CatalogChange, Command, Outcome};
 use aspen_core::ids::Fuel;
 use aspen_core::limits::{CHANGE_SET_BYTES_MAX, METERED_UNIT_BYTES};
 use aspen_core::transaction::{Operation, OperationResult, Read};
@@ -25,7 +25,7 @@ pub const UNIT_ITEMS: u64 = 16;
 /// conditions, historical reads, and reads of a component's interface or a shard's catalog index.
 pub const SEARCH_UNITS: u64 = 10;
 
-/// The surcharge for a request that runs the compiler, or briefly pauses all shards.
+/// The surcharge for a request that runs the compiler, starts a job, or briefly pauses all shards.
 pub const HEAVY_UNITS: u64 = 100;
 
 /// Returns the up-front cost of a request whose encoded size is `bytes`.
@@ -33,25 +33,27 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
     let (reads, operations): (&[Read], usize) = match request {
         Request::Get { keys, reads, .. } => (reads, keys.len()),
         Request::Scan(scan) => (&scan.reads, 0),
-        Request::Write { command: Command::AdvanceJob(step), .. } => {
+        Request::Write { command: Command::WriteForJob(step), .. } => {
             (&step.transact.reads, step.transact.then.len())
         }
         _ if let Some(it) = request.transact() => (&it.reads, it.operations().count()),
         _ => (request.call().map_or(&[], |call| &call.reads), 0),
     };
     let surcharge = match request {
-        Request::OpenView { .. }
-        | Request::Write { command: Command::Upload(_) | Command::FinishUpload { .. }, .. }
-        | Request::Write { command: Command::StartJob(_), .. } => HEAVY_UNITS,
+        Request::OpenView { .. } => HEAVY_UNITS,
+        Request::ChangeCatalog { change, .. } => match **change {
+            CatalogChange::EndCanary { .. } | CatalogChange::RemoveAlias { .. } => SEARCH_UNITS,
+            _ => HEAVY_UNITS,
+        },
         Request::OpenHistorical { .. }
         | Request::QueryHistorical { .. }
         | Request::ReplayCall { .. } => SEARCH_UNITS,
-        Request::Write { command: Command::AdvanceJob(step), .. } => {
+        Request::Write { command: Command::WriteForJob(step), .. } => {
             step.deleted_bytes.min(CHANGE_SET_BYTES_MAX as u64) / METERED_UNIT_BYTES
         }
         Request::Query(query) if query.cross_shard => SEARCH_UNITS,
         Request::Describe { .. } | Request::Components | Request::Timers { .. } => SEARCH_UNITS,
-        Request::Write { command, .. } if command.deploys() => SEARCH_UNITS,
+        Request::Tables { name: None, .. } | Request::AwaitCatalog { .. } => SEARCH_UNITS,
         _ if reads.iter().any(|read| matches!(read, Read::Range { .. })) => SEARCH_UNITS,
         _ => 0,
     };

@@ -4,9 +4,9 @@
 
 use std::fmt;
 
-use aspen_core::access::Permission;
+use aspen_core::access::{Permission, table_tag};
 use aspen_core::ids::{LayoutId, Name, NodeId, Revision, ShardId, Timestamp};
-use aspen_core::key::Key;
+use aspen_core::key::{Key, escape};
 use aspen_core::placement::{TABLE_PREFIX, table_name};
 use aspen_core::refusal::Refusal;
 use serde::{Deserialize, Serialize};
@@ -139,10 +139,11 @@ impl fmt::Display for ErrorReply {
                 if let Some(table) = table_name(keys.begin()) =>
             {
                 let verb = if matches!(needs, Permission::Read(_)) { "read" } else { "write" };
+                let tag = table_tag(keys).map(escape).unwrap_or_default().replace('*', r"\x2a");
                 write!(
                     f,
                     "access denied: cannot {verb} table {table}; this request requires the \
-                     permission {verb}:{TABLE_PREFIX}{table}/*"
+                     permission {verb}:{TABLE_PREFIX}{table}/{tag}*"
                 )
             }
             Self::Denied { needs } => {

@@ -7,8 +7,8 @@ use aspen_core::change::ChangeSet;
 use aspen_core::digest::Digest;
 use aspen_core::entry::QueryReply;
 use aspen_core::ids::{
-    Caller, ComponentHash, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId, Revision, ShardId,
-    Timestamp, ViewId,
+    Caller, CatalogVersion, ComponentHash, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId,
+    Revision, ShardId, Timestamp, ViewId,
 };
 use aspen_core::key::{Key, Pattern};
 use aspen_core::placement::{Placement, ShardLayout};
@@ -70,6 +70,16 @@ pub struct Holdings {
     pub prepares: u64,
     /// Number of open read views on the leader.
     pub views: u64,
+    /// Number of running schema change jobs.
+    pub jobs: u64,
+}
+
+/// A shard of the current layout that has not installed a version of the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LaggingShard {
+    pub shard: ShardId,
+    /// False if the shard has no leader with a quorum. Otherwise it is working on the version.
+    pub is_available: bool,
 }
 
 /// An alias and its component.
@@ -170,6 +180,8 @@ pub struct ReplicaStatus {
     pub receiving: Option<(u64, u64)>,
     /// The shard's function profile as of the last applied entry.
     pub profile: ProfileId,
+    /// The version of the catalog that the replica has installed.
+    pub catalog: CatalogVersion,
     /// The last entry that the replica acknowledged, if its log has since lost that entry. The
     /// replica cannot lead until it catches up.
     pub lost_up_to: Option<LogIndex>,

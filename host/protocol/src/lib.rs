@@ -36,8 +36,8 @@ pub mod audited;
 pub use error::ErrorReply;
 pub use info::{
     BudgetUsage, ChangesPage, ClientUsage, ClusterInfo, ComponentInfo, ComponentPart, DiskUse,
-    Holdings, LeaseInfo, LeasePage, NodePaths, NodeStatus, ReplayedCall, ReplicaStatus,
-    ReshardStatus, SpaceStatus, TimingStatus, ViewInfo,
+    Holdings, LaggingShard, LeaseInfo, LeasePage, NodePaths, NodeStatus, ReplayedCall,
+    ReplicaStatus, ReshardStatus, SpaceStatus, TimingStatus, ViewInfo,
 };
 pub use metrics::{JobHealth, MemoryUse, NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
 pub use parameters::{

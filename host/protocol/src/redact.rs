@@ -71,6 +71,7 @@ impl<'a> Redactor<'a> {
                 page.timers.iter_mut().for_each(|timer| self.timer(timer));
             }
             Response::Jobs(all) => all.retain_mut(|job| self.job(job)),
+            Response::Tables(all) => all.retain(|(table, _)| grant.describe_table(table).is_ok()),
             Response::Quotas(all) => self.quotas(all),
             Response::Metrics(metrics) => self.metrics(metrics),
             Response::Statistics(all) => self.statistics(all),
@@ -88,15 +89,15 @@ impl<'a> Redactor<'a> {
             // A client that was authorized to send the request may see these responses in full.
             Response::Records { .. } | Response::Page(_) | Response::Changes(_) => {}
             Response::Timers(_) | Response::History(_) | Response::Leases(_) => {}
-            Response::CatalogLog(_) | Response::Policy(_) | Response::ComponentPart(_) => {}
+            Response::StoredComponents(_) | Response::Policy(_) | Response::ComponentPart(_) => {}
             Response::Access { .. } | Response::Audit(_) | Response::Holdings(_) => {}
             Response::Usage(_) | Response::Budgets(_) | Response::Verified(_) => {}
             // These responses contain no keys.
             Response::Cluster(_) | Response::Status(_) | Response::Disk(_) => {}
             Response::Placed { .. } | Response::Joined { .. } | Response::AccessChanged { .. } => {}
-            Response::Resharding(_) => {}
+            Response::Resharding(_) | Response::LaggingShards(_) => {}
             Response::View(_) | Response::ViewClosed | Response::Manifest(_) => {}
-            Response::ProfileSwitched | Response::Verifying { .. } | Response::SignatureAdded => {}
+            Response::ProtocolRaised | Response::Verifying { .. } | Response::SignatureAdded => {}
             Response::ChangeLog(_) | Response::Watermark { .. } | Response::Time(_) => {}
         }
     }
@@ -198,6 +199,9 @@ impl<'a> Redactor<'a> {
     /// Returns false if the client may not see the job at all. Its messages may quote rows.
     fn job(&self, job: &mut Job) -> bool {
         let grant = self.grant;
+        if let Some(pending) = job.pending.as_mut().filter(|_| !grant.allows(&Permission::Backup)) {
+            pending.deployer = None;
+        }
         if job.spec.keys().into_iter().all(|keys| grant.allows(&Permission::Read(keys))) {
             return true;
         }

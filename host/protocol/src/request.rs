@@ -18,18 +18,17 @@
 use std::num::NonZeroU32;
 
 use aspen_core::access::{AccessChange, AccessList, AuditEvent, AuditKind, Signature};
-use aspen_core::entry::{Command, QueryReply};
+use aspen_core::entry::{CatalogChange, Command, QueryReply};
 use aspen_core::function::{Call, CallRecord, FunctionStatistics, Manifest};
 use aspen_core::ids::{
-    Caller, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, NodeId, Owner, ProfileId,
+    Caller, CatalogVersion, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, NodeId, Owner,
     RequestId, Revision, ShardId, Timestamp, ViewId,
 };
-use aspen_core::key::{Key, KeyRange, Pattern};
+use aspen_core::key::{Key, KeyRange, Pattern, Value};
 use aspen_core::limits::IDEMPOTENCY_RESULT_BYTES_MAX;
 use aspen_core::placement::{LayoutChange, PlacementChange};
 use aspen_core::state::{
-    CatalogChange, ChangeLogStatus, Job, NewTimer, Payer, Quota, TimerFilter, TimerPage,
-    Verification,
+    ChangeLogStatus, Job, NewTimer, Payer, Quota, TimerFilter, TimerPage, Verification,
 };
 use aspen_core::transaction::{Claim, Read, Transact};
 use aspen_core::view::{Alias, At, Page, Record};
@@ -154,9 +153,8 @@ requests! {
     /// List per-function statistics. Must be sent to the leader of `shard`.
     read Statistics { shard: ShardId } -> Statistics(Vec<FunctionStatistics>);
 
-    /// Change a shard's function profile. All replicas must support it. Must be sent to the leader
-    /// of `shard`.
-    write SwitchProfile { shard: ShardId, profile: ProfileId } -> ProfileSwitched;
+    /// Raise the cluster's protocol version to this node's. All nodes must support it.
+    write RaiseProtocol -> ProtocolRaised;
 
     /// Get the current state of a lease. Must be sent to the leader.
     read Lease { shard: ShardId, lease: LeaseId } -> Lease(Option<info::LeaseInfo>);
@@ -257,9 +255,8 @@ requests! {
     /// Get the prefix budgets and their usage on this node.
     read Budgets as SetBudget;
 
-    /// Get the changes in a shard's catalog log that are more recent than `after`. Must be sent to
-    /// the leader of `shard`.
-    read CatalogLog { shard: ShardId, after: Timestamp } -> CatalogLog(Vec<CatalogChange>);
+    /// List the components that aliases and jobs refer to. Must be sent to the leader of shard 0.
+    read StoredComponents -> StoredComponents(Vec<ComponentHash>);
 
     /// Get the access policy. May be sent to any node.
     read Policy -> Policy(Box<aspen_core::access::Policy>);
@@ -298,6 +295,24 @@ requests! {
         /// A change of layout to check the shard's leases against.
         plan: Option<LayoutChange>,
     } -> Resharding(info::ReshardStatus);
+
+    /// Check a change of the catalog, and commit it. Must be sent to the leader of `shard`, which is
+    /// shard 0.
+    write ChangeCatalog {
+        shard: ShardId,
+        /// The id used to deduplicate retries. It must belong to a session on `shard`.
+        request: RequestId,
+        change: Box<CatalogChange>,
+    } as Write;
+
+    /// Wait briefly for all shards to install a version of the catalog, and list those that have
+    /// not. Must be sent to the leader of `shard`, which is shard 0.
+    read AwaitCatalog { shard: ShardId, version: CatalogVersion }
+        -> LaggingShards(Vec<info::LaggingShard>);
+
+    /// List the catalog's tables, or one of them, with their descriptors as JSON. Must be sent to
+    /// the leader of `shard`, which is shard 0.
+    read Tables { shard: ShardId, name: Option<String> } -> Tables(Vec<(String, Value)>);
 }
 
 impl Request {
@@ -307,6 +322,7 @@ impl Request {
             Request::Write { request, .. } => *request = Some(id),
             Request::CrossShard { request, .. }
             | Request::CrossShardCall { request, .. }
+            | Request::ChangeCatalog { request, .. }
             | Request::Idempotent { request, .. } => {
                 *request = id;
             }
@@ -352,7 +368,7 @@ impl Request {
     /// Returns the tenant that pays for this step of a job, if any.
     pub fn payer(&self) -> Option<Payer> {
         let payer = match self {
-            Request::Write { command: Command::AdvanceJob(step), .. } => step.payer,
+            Request::Write { command: Command::WriteForJob(write), .. } => write.payer,
             Request::CrossShard { payer, .. } => *payer,
             _ => return None,
         };

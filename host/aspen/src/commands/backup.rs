@@ -187,7 +187,7 @@ pub async fn run(client: &Client, options: &Backup) -> Result<(), Failure> {
              no longer be read; see `aspen cluster retention`"
         );
     }
-    bar.saved(options.json, &files, &manifest, &manifest.functions.differences)
+    bar.saved(options.json, &files, &manifest, &manifest.metadata.differences)
 }
 
 /// Returns the timestamp and the progress of an unfinished backup, if it has a complete shard.

@@ -475,7 +475,13 @@ function read(from, type) {
     case 15:
       return from.each(() => read(from, type?.List));
     case 16: {
-      const fields = from.each((at) => [from.text(), read(from, type?.Record?.[at]?.ty)]);
+      const fields = from.each((at) => {
+        const name = from.text();
+        // A later component may have added fields since its types were fetched.
+        const known = type?.Record?.[at]?.name === name ? type.Record[at] : undefined;
+        const field = known ?? type?.Record?.find((/** @type {Field} */ it) => it.name === name);
+        return [name, read(from, field?.ty)];
+      });
       const names = camels(fields.map(([name]) => name));
       return Object.fromEntries(fields.map(([, value], at) => [names[at], value]));
     }

@@ -283,7 +283,7 @@ impl Client {
     ) -> Reply<'env, String> {
         let client = self.0.client();
         let (breaking, data_loss, failing_timers) = allow;
-        let allow = Allow { breaking, data_loss, failing_timers };
+        let allow = Allow { breaking, signatures: breaking, data_loss, failing_timers };
         let component = component.to_vec();
         run(env, abort, async move {
             Ok(client.functions().allowing(allow).upload(&name, component).await?.to_string())

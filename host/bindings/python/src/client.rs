@@ -229,7 +229,7 @@ impl Client {
         event_loop: Loop<'_, '_>,
     ) -> Reply {
         let (breaking, data_loss, failing_timers) = allow;
-        let allow = Allow { breaking, data_loss, failing_timers };
+        let allow = Allow { breaking, signatures: breaking, data_loss, failing_timers };
         let client = self.0.get()?.client();
         run(event_loop, async move {
             Ok(plain(

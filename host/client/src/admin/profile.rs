@@ -1,7 +1,8 @@
 //! Profiles: the execution settings for functions. A call's outcome depends on the profile as well
 //! as on the code and its input.
 
-use aspen_core::ids::{NodeId, ProfileId, ShardId};
+use aspen_core::entry::CatalogChange;
+use aspen_core::ids::{NodeId, ProfileId};
 use aspen_protocol::{NodeStatus, request};
 
 use crate::error::{Error, ErrorKind};
@@ -52,27 +53,19 @@ impl Admin<'_> {
         }
     }
 
-    /// Switches functions to another profile, shard by shard. A shard refuses unless all its
-    /// replicas report support for the profile. After a partial failure, repeat the request to
-    /// switch the remaining shards. Nodes cannot then be downgraded to a binary without the
-    /// profile. The cluster also adopts the newest protocol version, which requires all nodes to
-    /// respond.
+    /// Switches functions to another profile. Every node must respond and support it. Nodes cannot
+    /// then be downgraded to a binary without the profile. The cluster also adopts the newest
+    /// protocol version that all nodes support.
     ///
     /// # Errors
-    /// `FailedPrecondition` if a replica does not support the profile. `OutcomeUnknown` if some
-    /// shards may have been updated; repeat the request to update the remaining shards.
+    /// `FailedPrecondition` if a node does not support the profile. `OutcomeUnknown` if a shard is
+    /// unavailable; the cluster completes a committed change by itself.
     pub async fn switch_profile(self, profile: ProfileId) -> Result<(), Error> {
-        let switched = self.client.update_all_shards(|client, shard| async move {
-            client
-                .send(shard, request::SwitchProfile { shard, profile })
-                .await
-                .map_err(Error::in_reconfiguration)
-        });
-        switched.await?;
-        // Send the request to every node: a node can raise the cluster only to a version that it
-        // supports, and the node with the newest binary might not lead any shard.
-        let again = request::SwitchProfile { shard: ShardId::new(0), profile };
-        for (_, response) in self.send_to_all_nodes(again).await {
+        let switched = self.client.change_catalog(CatalogChange::SwitchProfile(profile)).await;
+        switched.map_err(Error::in_reconfiguration)?;
+        // Send the request to every node, because a node can raise the cluster only to a version
+        // that it supports itself.
+        for (_, response) in self.send_to_all_nodes(request::RaiseProtocol).await {
             if let Err(error) = response
                 && error.kind() == ErrorKind::InvalidArgument
             {

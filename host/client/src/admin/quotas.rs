@@ -1,18 +1,13 @@
 //! Quotas: limits on the keys and bytes stored under a prefix.
-//!
-//! Changes are applied shard by shard. After an error, repeat the request to update the remaining
-//! shards.
 
 use std::collections::BTreeMap;
 
-use aspen_core::entry::Command;
+use aspen_core::entry::CatalogChange;
 use aspen_core::ids::ShardId;
 use aspen_core::key::Pattern;
 use aspen_core::state::{Amount, Quota, QuotaLimit};
 use aspen_protocol::request;
 
-use crate::client::Client;
-use crate::client::requests::{UPDATES_MAX, update_shards};
 use crate::error::Error;
 use crate::handles::Admin;
 
@@ -29,8 +24,6 @@ pub struct QuotaUsage {
     /// False while preexisting keys are being counted. Usage is underreported until the count
     /// finishes.
     pub is_counted: bool,
-    /// False if an interrupted change left some shards with a different limit, or none.
-    pub is_everywhere: bool,
 }
 
 impl Admin<'_> {
@@ -40,15 +33,11 @@ impl Admin<'_> {
     /// A prefix without a complete tag spans all shards, which share the limit equally.
     ///
     /// # Errors
-    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
-    /// remaining shards.
+    /// `OutcomeUnknown` if a shard is unavailable; the cluster completes a committed change by
+    /// itself.
     pub async fn set_quota(self, prefix: &Pattern, limit: Option<QuotaLimit>) -> Result<(), Error> {
-        let command = &Command::SetQuota { prefix: prefix.to_prefix(), limit };
-        let update = |client: Client| async move {
-            let shards = client.shards_of(&prefix.prefix_range());
-            update_shards(shards, UPDATES_MAX, |shard| client.must_propose(shard, command)).await
-        };
-        self.client.rerouting(update).await.map(drop)
+        let change = CatalogChange::SetQuota { prefix: prefix.to_prefix(), limit };
+        self.client.change_catalog(change).await
     }
 
     /// Returns quotas in prefix order. Observers see all quotas; other clients see only the quotas
@@ -78,12 +67,10 @@ impl Admin<'_> {
             let share = quota.share(self.client.router(), *shard);
             percent(quota.used.keys, share.keys).max(percent(quota.used.bytes, share.bytes))
         };
-        let equal = quotas().filter(|quota| quota.limit == limit).count();
         Some(QuotaUsage {
             used: quotas().map(|quota| quota.used).reduce(Amount::plus)?,
             fullest_percent: parts.iter().map(fill).max()?,
             is_counted: quotas().all(|quota| quota.cursor.is_none()),
-            is_everywhere: equal == self.client.shards_of(&prefix.prefix_range()).len(),
             prefix,
             limit,
         })

@@ -21,14 +21,6 @@ use crate::error::Error;
 use crate::link::{Delivery, reply_to};
 use crate::session::{LazySession, RequestSlot, Session, Sessions};
 
-/// How long a node may take to respond to an upload. The leader compiles for up to 60 s, then waits
-/// that long plus 3 s for the other replicas. Retrying any sooner would restart the compilation.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(125);
-
-/// Timeout for an upload larger than 2 MiB. It allows six minutes for the leader to compile and
-/// another six for the other replicas.
-const LARGE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(750);
-
 /// Maximum number of shards that one operation updates concurrently.
 pub(crate) const UPDATES_MAX: usize = 16;
 
@@ -129,20 +121,13 @@ impl Client {
             return Err(Error::invalid("an idempotency key applies to one call or transaction"));
         }
         let mut write = Request::Write { shard, request: None, command: command.clone() };
-        let min_timeout = match command {
-            Command::Upload(_) => UPLOAD_TIMEOUT,
-            Command::FinishUpload { .. } => LARGE_UPLOAD_TIMEOUT,
-            _ => Duration::ZERO,
-        };
-        Ok(self.submit_in_session(shard, min_timeout, &mut write).await?.0)
+        Ok(self.submit_in_session(shard, Duration::ZERO, &mut write).await?.0)
     }
 
-    /// Like [`Self::propose`], but treats a refusal by the shard as an error.
-    pub(crate) async fn must_propose(
-        &self,
-        shard: ShardId,
-        command: &Command,
-    ) -> Result<Outcome, Error> {
+    /// Like `propose`, but treats a refusal by the shard as an error. Nodes use it for the
+    /// steps of jobs.
+    #[doc(hidden)]
+    pub async fn must_propose(&self, shard: ShardId, command: &Command) -> Result<Outcome, Error> {
         match self.propose(shard, command).await? {
             Outcome::Refused(refusal) => Err(refusal.into()),
             outcome => Ok(outcome),

@@ -122,17 +122,21 @@ impl ErrorKind {
             | OverQuota { .. }
             | DiskFull
             | TooManyQuotas
+            | CatalogFull
             | TooManyJobs
             | TooManyIdempotencyKeys
             | ChangeRate { .. }
             | OverShare { .. } => Self::ResourceExhausted,
             JobRunning { .. } | JobCommitted { .. } | ParametersChanged => Self::FailedPrecondition,
-            UploadIncomplete | WrongLayout { .. } | Resharding | ReshardOver => {
+            Objection { .. } | UploadIncomplete | WrongLayout { .. } | Resharding | ReshardOver => {
                 Self::FailedPrecondition
             }
-            Locked { .. } | AttemptOver | ComponentChanged | Preempted | Sealed => {
-                Self::Unavailable
-            }
+            Locked { .. }
+            | AttemptOver
+            | ComponentChanged
+            | Preempted
+            | Sealed
+            | CatalogChanged => Self::Unavailable,
             LeaseNotOwned { .. } | LeaseKeyDenied { .. } | AuthorRevoked => Self::PermissionDenied,
         }
     }

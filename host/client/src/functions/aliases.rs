@@ -1,105 +1,68 @@
 //! Lists, describes, updates and removes aliases and their components.
 //!
-//! Changes are applied shard by shard. After a partial failure, repeat the request to update the
-//! remaining shards. Concurrent changes of one alias can reach the shards in different orders. Each
-//! starts on shard 0, and is repeated until shard 0 still has it at the end. The last write to any
-//! shard therefore equals the last write to shard 0.
+//! Each update is one change of the catalog (`catalog.rs`), so concurrent updates take effect in one
+//! order on all shards.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-
-use aspen_core::entry::{Command, Outcome};
+use aspen_core::entry::{CatalogChange, Deployment, Source};
 use aspen_core::function::Manifest;
-use aspen_core::ids::{ComponentHash, Fuel, Name, ShardId};
+use aspen_core::ids::{ComponentHash, Fuel, ShardId};
 use aspen_core::limits::ALIAS_FUEL_MAX;
+use aspen_core::refusal::Refusal;
 use aspen_core::view::Alias;
 use aspen_protocol::{ComponentInfo, request};
-use futures::FutureExt;
-use tokio::time::{Instant, sleep};
+use aspen_tables::evolve;
+use aspen_tables::schema::Schema;
 
 use crate::arguments::to_name;
 use crate::error::{Error, ErrorKind, available};
 use crate::functions::calls::to_component;
-use crate::handles::Functions;
-use crate::tables::dependents::Deployment;
-use crate::tables::deploy::{Prepared, assign};
-
-/// Maximum number of times that a change is made while other changes overwrite it.
-const CHANGE_ATTEMPTS_MAX: u32 = 8;
-
-/// The longest pause before a change is repeated.
-const CHANGE_PAUSE_MAX: Duration = Duration::from_secs(10);
+use crate::handles::{Functions, SchemaEvent};
 
 impl Functions<'_> {
-    /// Points an alias to a previously uploaded component on every shard.
+    /// Points an alias to a previously uploaded component.
     ///
     /// # Errors
-    /// `NotFound` if the component has not been uploaded. `OutcomeUnknown` if some shards may have
-    /// been updated; repeat the request to update the remaining shards.
+    /// `NotFound` if the component has not been uploaded. Otherwise as for [`Self::upload`].
     pub async fn set_alias(self, name: &str, component: ComponentHash) -> Result<(), Error> {
-        self.deploy(&to_name(name)?, component, None, None).boxed().await
+        self.deploy_stored(name, component, Source::Stored, None).await
     }
 
-    /// Removes an alias from every shard, along with components that no other alias or its history
-    /// references. Returns false if the alias does not exist.
+    /// Points an alias to a component in its history. Unlike [`Self::set_alias`], this may remove
+    /// functions and change their signatures.
     ///
     /// # Errors
-    /// `FailedPrecondition` if the alias has pending timers or a running job.
-    /// `OutcomeUnknown` if some shards may have been updated; repeat the request to update the
-    /// remaining shards.
-    pub async fn remove_alias(self, name: &str) -> Result<bool, Error> {
-        let name = &to_name(name)?;
-        let has_existed = &AtomicBool::new(false);
-        let remove = || async move {
-            if let Some(tables) = self.tables {
-                tables.wait_for_alias(name).boxed().await?;
-                if !self.allow.failing_timers {
-                    tables.check_removal(name).boxed().await?;
-                }
-            }
-            has_existed.fetch_or(self.remove_from_shards(name.clone()).await?, Ordering::Relaxed);
-            self.confirm(name, |alias| alias.is_none()).await
-        };
-        until_confirmed(name, remove).await.map(|()| has_existed.load(Ordering::Relaxed))
+    /// `NotFound` if the alias has not had the component. Otherwise as for [`Self::upload`].
+    pub async fn rollback(self, name: &str, component: ComponentHash) -> Result<(), Error> {
+        self.deploy_stored(name, component, Source::Rollback, None).await
     }
 
-    /// Removes an alias without checks. Returns false if no shard had it.
-    pub(crate) async fn remove_from_shards(self, name: Name) -> Result<bool, Error> {
-        let remove = &Command::RemoveName { name };
-        // A reshard may repeat the removal.
-        let has_existed = &AtomicBool::new(false);
-        let removed = self.client.update_all_shards(|client, shard| async move {
-            match client.must_propose(shard, remove).await? {
-                Outcome::NameRemoved { existed, .. } => {
-                    Ok(has_existed.fetch_or(existed, Ordering::Relaxed))
-                }
-                _ => Err(Error::bad_outcome()),
-            }
-        });
-        removed.await.map(|_| has_existed.load(Ordering::Relaxed))
+    /// Removes an alias, along with components that no other alias or its history references.
+    /// Returns false if the alias does not exist.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the alias has pending timers or a running job. `OutcomeUnknown` if a
+    /// shard is unavailable; the cluster completes a committed change by itself.
+    pub async fn remove_alias(self, name: &str) -> Result<bool, Error> {
+        let change = CatalogChange::RemoveAlias { alias: to_name(name)?, allow: self.allow };
+        self.client.routes().evict(name);
+        match self.tables.change_catalog(change).await {
+            Err(error) if error.refusal() == Some(&Refusal::ComponentUnknown) => Ok(false),
+            removed => removed.map(|()| true),
+        }
     }
 
     /// Routes the calls for a percentage (1 to 100) of an alias's key tags to another uploaded
-    /// component, on every shard. `None` removes the canary, as do [`Self::set_alias`] and
-    /// [`Self::upload`]. Calls with the same key tag always run the same component.
+    /// component. `None` removes the canary, as do [`Self::set_alias`] and [`Self::upload`]. Calls
+    /// with the same key tag always run the same component.
     ///
     /// # Errors
-    /// `NotFound` if the component has not been uploaded. `OutcomeUnknown` if some shards may have
-    /// been updated; repeat the request to update the remaining shards.
+    /// `NotFound` if the alias or the component does not exist. Otherwise as for [`Self::upload`].
     pub async fn canary(self, name: &str, share: Option<(ComponentHash, u8)>) -> Result<(), Error> {
-        let name = &to_name(name)?;
         if let Some((component, percent)) = share {
-            return self.deploy(name, component, Some(percent), None).boxed().await;
+            return self.deploy_stored(name, component, Source::Stored, Some(percent)).await;
         }
-        let end = || async move {
-            if let Some(tables) = self.tables.filter(|_| !self.allow.failing_timers) {
-                tables.check_end_of_canary(name).boxed().await?;
-            }
-            let end = Command::Canary { name: name.clone(), canary: None, source: None };
-            self.update_alias(&end).await?;
-            self.confirm(name, |alias| alias.is_some_and(|it| it.canary.is_none())).await
-        };
-        until_confirmed(name, end).await
+        let change = CatalogChange::EndCanary { alias: to_name(name)?, allow: self.allow };
+        self.tables.change_catalog(change).await
     }
 
     /// Points `name` to a component from the history of the alias `source`. Behaves like
@@ -116,7 +79,7 @@ impl Functions<'_> {
         component: ComponentHash,
         percent: Option<u8>,
     ) -> Result<(), Error> {
-        self.deploy(&to_name(name)?, component, percent, Some(to_name(source)?)).boxed().await
+        self.deploy_stored(name, component, Source::Alias(to_name(source)?), percent).await
     }
 
     /// Sets the fuel limit of the calls, queries, timers and migrations of an alias. `None`
@@ -124,119 +87,60 @@ impl Functions<'_> {
     ///
     /// # Errors
     /// `NotFound` if the alias does not exist, and `InvalidArgument` if the limit is 0 or above
-    /// [`ALIAS_FUEL_MAX`]. `OutcomeUnknown` if some shards may have been updated; repeat the
-    /// request.
+    /// [`ALIAS_FUEL_MAX`].
     pub async fn set_fuel_limit(self, name: &str, limit: Option<u64>) -> Result<(), Error> {
         if let Some(limit) = limit.filter(|it| !(1..=ALIAS_FUEL_MAX).contains(it)) {
             return Err(Error::invalid(format!(
                 "fuel limit is {limit}; the range is 1 to {ALIAS_FUEL_MAX}"
             )));
         }
-        let name = &to_name(name)?;
-        let limit = limit.map(Fuel::new);
-        let set = || async move {
-            self.update_alias(&Command::LimitFuel { name: name.clone(), limit }).await?;
-            self.confirm(name, |alias| alias.is_some_and(|it| it.fuel_limit == limit)).await
-        };
-        until_confirmed(name, set).await
+        let change =
+            CatalogChange::LimitFuel { alias: to_name(name)?, limit: limit.map(Fuel::new) };
+        self.tables.change_catalog(change).await
     }
 
-    /// Returns true if an alias that has just been updated on every shard is still as expected.
-    async fn confirm(
+    /// Deploys a component that the cluster has.
+    async fn deploy_stored(
         self,
-        name: &Name,
-        is_expected: impl FnOnce(Option<Alias>) -> bool,
-    ) -> Result<bool, Error> {
-        if name.is_staging() || self.client.router().all().count() == 1 {
-            return Ok(true);
-        }
-        let alias = match self.history(name.as_str()).boxed().await {
-            Err(error) if error.kind() == ErrorKind::NotFound => None,
-            result => Some(result.map_err(|error| error.partial_if(true))?),
-        };
-        Ok(is_expected(alias))
-    }
-
-    /// Proposes an alias change on every shard.
-    pub(crate) async fn update_alias(self, command: &Command) -> Result<(), Error> {
-        let updated = self.client.update_all_shards(|client, shard| async move {
-            match client.must_propose(shard, command).await? {
-                Outcome::AliasSet => Ok(()),
-                _ => Err(Error::bad_outcome()),
-            }
-        });
-        updated.await.map(drop)
-    }
-
-    /// Deploys a stored component.
-    async fn deploy(
-        self,
-        alias: &Name,
+        name: &str,
         component: ComponentHash,
+        source: Source,
         canary: Option<u8>,
-        source: Option<Name>,
     ) -> Result<(), Error> {
-        let source = &source;
-        let store = |name: Name| async move {
-            let canary = canary.filter(|_| name == *alias);
-            self.update_alias(&assign(&name, component, canary, source.clone())).await
-        };
-        self.deploy_with(
-            Deployment { alias, canary, allow: self.allow },
-            component,
-            None,
-            source.clone(),
-            store,
-        )
-        .await
+        let alias = to_name(name)?;
+        if self.tables.observer.is_some()
+            && let Ok(schemas) = self.tables.declared_by(component).await
+        {
+            self.announce(&schemas).await;
+        }
+        let allow = self.allow;
+        self.deploy(Deployment { alias, component, source, canary, allow, is_dry_run: false }).await
     }
 
-    /// Deploys a component. `store` assigns it to the alias or to the staging alias.
-    pub(super) async fn deploy_with<F: Future<Output = Result<(), Error>>>(
-        self,
-        deployment: Deployment<'_>,
-        component: ComponentHash,
-        uploaded: Option<&[u8]>,
-        source: Option<Name>,
-        store: impl Fn(Name) -> F,
-    ) -> Result<(), Error> {
-        let deploy = || self.deploy_once(deployment, component, uploaded, source.clone(), &store);
-        until_confirmed(deployment.alias, deploy).await
+    /// Submits a deployment, and waits until it is in effect.
+    pub(super) async fn deploy(self, deployment: Deployment) -> Result<(), Error> {
+        let alias = deployment.alias.clone();
+        let deployed = self.tables.change_catalog(CatalogChange::Deploy(deployment)).await;
+        self.client.routes().evict(alias.as_str());
+        deployed
     }
 
-    /// Returns false if another change of the alias has overwritten this one.
-    async fn deploy_once<F: Future<Output = Result<(), Error>>>(
-        self,
-        deployment: Deployment<'_>,
-        component: ComponentHash,
-        uploaded: Option<&[u8]>,
-        source: Option<Name>,
-        store: impl FnOnce(Name) -> F,
-    ) -> Result<bool, Error> {
-        let alias = deployment.alias;
-        let Some(tables) = self.tables else { return store(alias.clone()).await.map(|()| true) };
-        let mut prepared = tables.prepare(deployment, component, uploaded).boxed().await?;
-        match prepared {
-            Prepared::Running(_) => {}
-            Prepared::Direct { .. } => store(alias.clone()).await?,
-            Prepared::Staged => {
-                store(alias.staging(component.as_bytes())).await?;
-                prepared = tables.deploy_staged(deployment, component, source).boxed().await?;
+    /// Reports to the observer what registering these tables would change. The cluster makes its
+    /// own plan, and reports any error.
+    pub(super) async fn announce(self, schemas: &[Schema]) {
+        for schema in schemas {
+            let table = &schema.name;
+            let Ok(registered) = self.tables.registered(Some(table)).await else { continue };
+            let Ok(plan) = evolve::plan(registered.first(), schema) else { continue };
+            for change in &plan.changes {
+                self.tables.notify(SchemaEvent::Planned { table, change });
             }
         }
-        if let Prepared::Running(job) = prepared {
-            tables.wait(job).boxed().await?;
-        }
-        self.client.routes().evict(alias.as_str());
-        let Prepared::Direct { last_job } = prepared else { return Ok(true) };
-        let checked = tables.check_no_overlap(deployment, component, last_job).boxed().await;
-        checked.map_err(|error| error.partial_if(true))?;
-        let is_deployed = |alias: Alias| match (deployment.canary, &alias.canary) {
-            (None, None) => alias.current().component == component,
-            (Some(percent), Some(it)) => (it.target.component, it.percent) == (component, percent),
-            _ => false,
-        };
-        self.confirm(alias, |alias| alias.is_some_and(is_deployed)).await
+    }
+
+    /// Returns every component that an alias or a job refers to. Requires the `backup` permission.
+    pub async fn components(self) -> Result<Vec<ComponentHash>, Error> {
+        self.client.send(ShardId::new(0), request::StoredComponents).await
     }
 
     /// Returns an alias's current and previous components.
@@ -296,25 +200,4 @@ impl Functions<'_> {
             result => result,
         }
     }
-}
-
-/// Repeats a change of an alias until it returns true.
-async fn until_confirmed<F: Future<Output = Result<bool, Error>>>(
-    name: &Name,
-    change: impl Fn() -> F,
-) -> Result<(), Error> {
-    for attempt in 0..CHANGE_ATTEMPTS_MAX {
-        let started = Instant::now();
-        if change().await.map_err(|error| error.partial_if(attempt > 0))? {
-            return Ok(());
-        }
-        // The other change needs about as long to confirm itself.
-        let factor = rand::random_range(1.0..f64::from(2 << attempt));
-        sleep(started.elapsed().mul_f64(factor).min(CHANGE_PAUSE_MAX)).await;
-    }
-    let reason = format!(
-        "other requests keep changing alias {name}, so its shards may differ; repeat the change \
-         that should remain"
-    );
-    Err(Error::new(ErrorKind::OutcomeUnknown, reason))
 }

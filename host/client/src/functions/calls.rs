@@ -191,6 +191,12 @@ impl Client {
         self.run_query(self.to_query(call), at).await?.try_into()
     }
 
+    /// Like [`Self::query`], for a call with a scope. Nodes use it to run migration functions.
+    #[doc(hidden)]
+    pub async fn query_call(&self, call: Call) -> Result<QueryReply, Error> {
+        self.run_query(self.to_query(call), ReadAt::Latest).await?.try_into()
+    }
+
     /// Like [`Self::query`], for a function that may read any shard. It reads one snapshot, which
     /// includes every write acknowledged earlier, and neither blocks nor conflicts with writers.
     /// A query that uses a table's global index switches to this automatically.

@@ -1,44 +1,40 @@
-//! Uploads a component to every shard, in one entry or in parts.
+//! Uploads a component to shard 0, from which the cluster distributes it.
 //!
-//! Guarantees that the alias points to the component on every shard when [`Functions::upload`]
-//! returns. Parts left by an interrupted upload expire after 15 minutes. A component of up to 2 MiB
-//! is sent in one entry; a larger one is sent in 1 MiB parts, followed by an entry that assembles
-//! them. No parts are sent to a shard that already has the component.
+//! A component of up to 2 MiB is sent with its deployment. A larger one is sent first, in parts of
+//! 1 MiB, unless the cluster has it. Parts left by an interrupted upload expire after 15 minutes.
 
-use aspen_core::entry::{Command, Outcome, Upload, UploadPart};
-use aspen_core::ids::{ComponentHash, Name, ShardId};
+use aspen_core::entry::{CatalogChange, Command, Deployment, Outcome, Source, UploadPart};
+use aspen_core::ids::ComponentHash;
 use aspen_core::limits::{COMPONENT_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX, UPLOAD_PART_BYTES_MAX};
 use aspen_core::refusal::Refusal;
+use aspen_core::state::Catalog;
 use bytes::Bytes;
 
 use crate::arguments::to_name;
-use crate::client::Client;
-use crate::client::requests::update_shards;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::handles::Functions;
-use crate::tables::dependents::Deployment;
 
-/// Maximum number of times to restart an upload whose parts expired on a shard before it completed.
+/// Maximum number of times to restart an upload whose parts were lost before it completed.
 const RESTARTS_MAX: u32 = 2;
 
 /// The progress of an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UploadProgress {
-    /// Number of bytes delivered, summed over all shards.
+    /// Number of bytes delivered.
     pub sent: u64,
-    /// Total bytes to send: the component size times the shard count.
+    /// The size of the component in bytes.
     pub total: u64,
 }
 
 impl Functions<'_> {
-    /// Stores a component on every shard and points `name` to it. Registers the component's
-    /// tables, and waits for their index builds and migrations.
+    /// Stores a component and points `name` to it. Registers the component's tables, and waits for
+    /// their index builds and migrations. Every call that starts afterward runs the component.
     ///
     /// # Errors
-    /// `FailedPrecondition` if a table is incompatible, a row violates the new schema, or an
-    /// effect is not [allowed](Self::allowing); nothing has changed.
-    /// `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if some shards
-    /// may have been updated; repeat the request to update the remaining shards.
+    /// `FailedPrecondition` if the component would break the alias's callers, a table or a timer
+    /// and that is not [allowed](Self::allowing), or if a row violates the new schema; nothing has
+    /// changed. `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if a
+    /// shard is unavailable; the cluster completes a committed change by itself.
     pub async fn upload(
         self,
         name: &str,
@@ -47,119 +43,111 @@ impl Functions<'_> {
         self.upload_with(name, component, |_| {}).await
     }
 
-    /// Like [`Self::upload`], but calls `progress` after each part or whole component is delivered.
+    /// Like [`Self::upload`], but calls `progress` after each part is delivered.
     ///
     /// # Errors
-    /// `FailedPrecondition` if a table is incompatible, a row violates the new schema, or an
-    /// effect is not [allowed](Self::allowing); nothing has changed.
-    /// `InvalidArgument` if the component is invalid or too large. `OutcomeUnknown` if some shards
-    /// may have been updated; repeat the request to update the remaining shards.
+    /// The same as [`Self::upload`].
     pub async fn upload_with(
         self,
         name: &str,
         component: impl Into<Bytes>,
         progress: impl Fn(UploadProgress),
     ) -> Result<ComponentHash, Error> {
-        let name = to_name(name)?;
-        let bytes: Bytes = component.into();
-        let limit = LARGE_COMPONENT_BYTES_MAX;
-        if bytes.len() > limit {
-            return Err(Error::invalid(format!(
-                "component is {} bytes; the limit is {limit}",
-                bytes.len()
-            )));
-        }
-        let hash = ComponentHash::of(&bytes);
-        let bytes = &bytes;
-        let progress = &progress;
-        let store = |name| async move {
-            let name = &name;
-            let store = |client: Client| async move {
-                client.functions().store(name, bytes, hash, progress).await
-            };
-            self.client.rerouting(store).await
-        };
-        let deployment = Deployment { alias: &name, canary: None, allow: self.allow };
-        self.deploy_with(deployment, hash, Some(bytes), None, store).await.map(|()| hash)
+        let bytes = component.into();
+        let deployment = self.deployment(name, &bytes)?;
+        let component = deployment.component;
+        Box::pin(self.send(deployment, &bytes, progress)).await.map(|()| component)
     }
 
-    async fn store(
+    /// Has the cluster check an upload, and reports to the observer the schema changes that it would
+    /// make. Changes nothing, and reads no rows.
+    ///
+    /// # Errors
+    /// `FailedPrecondition` if the upload would be refused.
+    pub async fn plan(self, name: &str, component: impl Into<Bytes>) -> Result<(), Error> {
+        let bytes = component.into();
+        let deployment = Deployment { is_dry_run: true, ..self.deployment(name, &bytes)? };
+        Box::pin(self.send(deployment, &bytes, |_| {})).await
+    }
+
+    fn deployment(self, name: &str, bytes: &Bytes) -> Result<Deployment, Error> {
+        let alias = to_name(name)?;
+        if bytes.len() > LARGE_COMPONENT_BYTES_MAX {
+            return Err(Refusal::ComponentTooLarge { bytes: bytes.len() as u64 }.into());
+        }
+        let is_small = bytes.len() <= COMPONENT_BYTES_MAX;
+        Ok(Deployment {
+            alias,
+            component: ComponentHash::of(bytes),
+            source: if is_small { Source::Bytes(bytes.clone()) } else { Source::Stored },
+            canary: None,
+            allow: self.allow,
+            is_dry_run: false,
+        })
+    }
+
+    async fn send(
         self,
-        name: &Name,
+        deployment: Deployment,
         bytes: &Bytes,
-        hash: ComponentHash,
         progress: impl Fn(UploadProgress),
     ) -> Result<(), Error> {
-        let size = bytes.len() as u64;
-        let total = size * self.client.router().all().count() as u64;
-        let progress = &progress;
-        // Concurrent uploads would only compete for bandwidth and for the compiler.
-        let uploaded = update_shards(self.client.router().all().collect(), 1, |shard| async move {
-            let before = size * u64::from(shard.get());
-            let sent = |sent: u64| progress(UploadProgress { sent: before + sent, total });
-            if bytes.len() <= COMPONENT_BYTES_MAX {
-                self.upload_whole(shard, name, bytes, hash).await?;
-            } else {
-                self.upload_parts(shard, name, bytes, hash, sent).await?;
+        if self.tables.observer.is_some()
+            && let Ok(schemas) = aspen_tables::component::schemas(bytes)
+        {
+            self.announce(&schemas).await;
+        }
+
+        // The first attempt shows whether the cluster needs the parts of a large component.
+        let component = deployment.component;
+        let mut result = self.submit(&deployment).await;
+        let mut uploads = 0;
+        while deployment.source == Source::Stored && is_unknown(&result) {
+            if uploads > RESTARTS_MAX {
+                result = Err(Refusal::UploadIncomplete.into());
+                break;
             }
-            sent(size);
-            Ok::<_, Error>(())
-        });
-        uploaded.await.map(drop)
+            uploads += 1;
+            result = match self.send_parts(bytes, component, &progress).await {
+                Ok(()) => self.submit(&deployment).await,
+                Err(error) => Err(error),
+            };
+        }
+
+        // Unused parts would count against the client's share until they expire.
+        let is_unused = match &result {
+            Ok(()) => deployment.is_dry_run,
+            Err(error) => {
+                !matches!(error.kind(), ErrorKind::OutcomeUnknown | ErrorKind::Unavailable)
+            }
+        };
+        if uploads > 0 && is_unused {
+            let _ = self.client.propose(Catalog::SHARD, &Command::AbortUpload(component)).await;
+        }
+        if result.is_ok() && uploads == 0 {
+            let total = bytes.len() as u64;
+            progress(UploadProgress { sent: total, total });
+        }
+        result
     }
 
-    async fn upload_whole(
-        self,
-        shard: ShardId,
-        name: &Name,
-        bytes: &Bytes,
-        hash: ComponentHash,
-    ) -> Result<(), Error> {
-        let upload = Upload { name: name.clone(), bytes: bytes.clone() };
-        match self.client.must_propose(shard, &Command::Upload(upload)).await? {
-            Outcome::Uploaded { component } if component == hash => Ok(()),
+    async fn submit(self, deployment: &Deployment) -> Result<(), Error> {
+        if !deployment.is_dry_run {
+            return self.deploy(deployment.clone()).await;
+        }
+        match self.tables.submit(&CatalogChange::Deploy(deployment.clone())).await? {
+            Outcome::CatalogChanged { .. } => Ok(()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Err(Error::bad_outcome()),
         }
     }
 
-    async fn upload_parts(
-        self,
-        shard: ShardId,
-        name: &Name,
-        bytes: &Bytes,
-        component: ComponentHash,
-        sent: impl Fn(u64),
-    ) -> Result<(), Error> {
-        let point = Command::Point { name: name.clone(), component, source: None };
-        match self.client.propose(shard, &point).await? {
-            Outcome::AliasSet => return Ok(()),
-            Outcome::Refused(Refusal::ComponentUnknown) => {}
-            Outcome::Refused(refusal) => return Err(refusal.into()),
-            _ => return Err(Error::bad_outcome()),
-        }
-        let mut restarts = 0;
-        loop {
-            self.send_parts(shard, bytes, component, &sent).await?;
-            let finish = Command::FinishUpload { name: name.clone(), component };
-            match self.client.propose(shard, &finish).await? {
-                Outcome::Uploaded { component: uploaded } if uploaded == component => return Ok(()),
-                Outcome::AliasSet => return Ok(()),
-                // The parts expired during the upload.
-                Outcome::Refused(Refusal::UploadIncomplete) if restarts < RESTARTS_MAX => {}
-                Outcome::Refused(refusal) => return Err(refusal.into()),
-                _ => return Err(Error::bad_outcome()),
-            }
-            restarts += 1;
-        }
-    }
-
-    /// Sends the parts that the shard is missing, resuming from the offset that it reports.
+    /// Sends the parts that shard 0 is missing, resuming from the offset that it reports.
     async fn send_parts(
         self,
-        shard: ShardId,
         bytes: &Bytes,
         component: ComponentHash,
-        sent: impl Fn(u64),
+        progress: impl Fn(UploadProgress),
     ) -> Result<(), Error> {
         let total = bytes.len() as u64;
         let mut offset = 0;
@@ -168,20 +156,24 @@ impl Functions<'_> {
             let start = offset as usize;
             let end = bytes.len().min(start + UPLOAD_PART_BYTES_MAX);
             let part = UploadPart { component, total, offset, bytes: bytes.slice(start..end) };
-            let stored = match self.client.must_propose(shard, &Command::UploadPart(part)).await? {
-                Outcome::PartStored { bytes } if bytes <= total => bytes,
-                _ => return Err(Error::bad_outcome()),
-            };
+            let stored =
+                match self.client.must_propose(Catalog::SHARD, &Command::UploadPart(part)).await? {
+                    Outcome::PartStored { bytes } if bytes <= total => bytes,
+                    _ => return Err(Error::bad_outcome()),
+                };
             if stored <= offset {
                 restarts += 1;
-                let refusal = Refusal::UploadIncomplete;
                 if restarts > RESTARTS_MAX {
-                    return Err(refusal.into());
+                    return Err(Refusal::UploadIncomplete.into());
                 }
             }
             offset = stored;
-            sent(offset);
+            progress(UploadProgress { sent: offset, total });
         }
         Ok(())
     }
+}
+
+fn is_unknown(result: &Result<(), Error>) -> bool {
+    matches!(result, Err(error) if error.refusal() == Some(&Refusal::ComponentUnknown))
 }

@@ -24,7 +24,7 @@ use crate::handles::Tables;
 use crate::options::ReadAt;
 
 #[derive(Default)]
-pub(super) struct Batch {
+pub struct Batch {
     /// True if writes also go to the copies of a replicated table.
     pub writes_copies: bool,
     /// True if keys that have not been fetched are taken to be absent. The transaction conflicts if

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use aspen_core::entry::CatalogChange;
 use aspen_core::ids::Revision;
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::transaction::{Expectation, TransactionBuilder};
@@ -22,6 +23,7 @@ use aspen_tables::shadow::is_stale;
 use aspen_tables::write::Total;
 use futures::TryStreamExt;
 
+use super::descriptors::key_of;
 use super::replicated::Difference;
 use crate::arguments::to_key;
 use crate::error::{Error, ErrorKind};
@@ -63,6 +65,8 @@ pub enum ProblemKind {
     WrongTotal,
     /// In a replicated table, a shard's copy of the key is missing, different or extra.
     WrongCopy,
+    /// A shard's copy of the descriptor is missing, or differs from the catalog's.
+    WrongSchema,
     /// A sequence cannot be decoded. Once it is deleted, it restarts after the highest id.
     CorruptSequence,
     /// The row has the same values in this unique index as another row.
@@ -103,9 +107,7 @@ impl Tables<'_> {
     /// # Errors
     /// `NotFound` if the table does not exist.
     pub async fn check(self, table: &str, repair: bool) -> Result<CheckReport, Error> {
-        if repair {
-            self.synchronize(table).await?;
-        }
+        let schemas = self.check_schemas(table, repair).await?;
         for _ in 0..SNAPSHOT_ATTEMPTS {
             let descriptor = self.describe(table).await?;
             let Checker { mut report, problems, .. } = match self.examine(&descriptor).await {
@@ -115,6 +117,7 @@ impl Tables<'_> {
             if self.describe(table).await? != descriptor {
                 continue;
             }
+            report.problems.extend(schemas.iter().cloned());
             for (kind, key, fix) in problems {
                 let is_repaired = match fix.filter(|_| repair) {
                     Some(fix) => self.try_commit(fix).await?,
@@ -133,6 +136,33 @@ impl Tables<'_> {
             return Ok(report);
         }
         Err(Error::new(ErrorKind::Unavailable, "the schema or a leader changed on every attempt"))
+    }
+
+    /// Compares each shard's copy of the descriptor with the catalog's.
+    async fn check_schemas(self, table: &str, repair: bool) -> Result<Vec<Problem>, Error> {
+        let registered = self.describe(table).await?;
+        let jobs = self.jobs().await?;
+        let is_changing =
+            jobs.iter().any(|job| job.is_running() && job.spec.tables.contains(&registered.name));
+        let shards = self.client.router().all();
+        let keys = shards.map(|shard| key_of(table, shard)).collect::<Result<Vec<_>, _>>()?;
+        let copies = self.client.get_many(keys.clone(), ReadAt::Latest).await?.records;
+        // The copies differ while a job changes the table, and that job replaces all of them.
+        if is_changing || self.describe(table).await? != registered {
+            return Ok(vec![]);
+        }
+
+        let mut problems = vec![];
+        for (key, copy) in keys.into_iter().zip(copies) {
+            let copy = copy.and_then(|copy| Descriptor::decode(table, copy.value.as_bytes()).ok());
+            if copy.as_ref() != Some(&registered) {
+                problems.push(Problem { kind: ProblemKind::WrongSchema, key, is_repaired: repair });
+            }
+        }
+        if repair && !problems.is_empty() {
+            self.change_catalog(CatalogChange::RepairTable { table: table.into() }).await?;
+        }
+        Ok(problems)
     }
 
     async fn examine(self, table: &Descriptor) -> Result<Checker<'_>, Error> {
@@ -271,6 +301,7 @@ impl fmt::Display for ProblemKind {
             Self::MissingEntry => f.write_str("missing index entry"),
             Self::ExtraEntry => f.write_str("index entry without a row"),
             Self::WrongTotal => f.write_str("wrong count or sum"),
+            ProblemKind::WrongSchema => write!(f, "a copy of the schema differs from the catalog"),
             Self::WrongCopy => f.write_str("wrong copy on some shards"),
             Self::CorruptSequence => f.write_str("corrupt sequence"),
             Self::DuplicateRow(index) => write!(f, "duplicate in unique index {index}"),

@@ -18,7 +18,7 @@ use aspen_tables::value::Value;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 
-use super::catalog::{PRIMARY, key_of, live};
+use super::descriptors::{PRIMARY, key_of, live};
 use super::read::{INDEX_PAGE_ROWS, Query, Resolved};
 use crate::error::Error;
 use crate::scan::Scan;

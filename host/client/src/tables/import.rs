@@ -22,7 +22,7 @@ use aspen_tables::write::{duplicate, replace};
 use futures::future::try_join_all;
 
 use super::batch::Batch;
-use super::catalog::live;
+use super::descriptors::live;
 use super::rewrite::{Rejections, STEP_BYTES, Step, Task, Work, writes_per_key};
 use crate::error::{Error, ErrorKind};
 use crate::handles::Tables;

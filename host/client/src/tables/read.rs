@@ -23,7 +23,7 @@ use aspen_tables::write;
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 
-use super::catalog::{PRIMARY, not_found};
+use super::descriptors::{PRIMARY, not_found};
 use super::tag_order::TagOrder;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, available};
@@ -466,7 +466,7 @@ impl Tables<'_> {
     /// `FailedPrecondition` if the row is corrupt.
     pub async fn decode(self, table: &mut Descriptor, stored: &[u8]) -> Result<Row, Error> {
         if epoch_of(stored) > Some(table.epoch) {
-            let current = self.stored(&table.name, PRIMARY, ReadAt::Latest).await?.table;
+            let current = self.stored(&table.name, PRIMARY, ReadAt::Latest).await?;
             *table = current.ok_or_else(|| not_found(&table.name))?;
         }
         Row::decode(table, stored)?.project(self.declared)

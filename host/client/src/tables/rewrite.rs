@@ -18,7 +18,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::batch::Batch;
-use super::catalog::{key_of, not_found};
+use super::descriptors::{key_of, not_found};
 use crate::error::{Error, ErrorKind};
 use crate::handles::Tables;
 
@@ -33,17 +33,17 @@ const CONCURRENT_SHARDS: usize = 8;
 const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
 
 /// A key to write.
-pub(super) struct Task {
+pub struct Task {
     /// The row's position in the input.
     pub position: usize,
     pub key: Vec<u8>,
 }
 
 /// The rejected rows, by position.
-pub(super) type Rejections = Vec<(usize, TableError)>;
+pub type Rejections = Vec<(usize, TableError)>;
 
 /// One transaction on one shard.
-pub(super) struct Step<'a> {
+pub struct Step<'a> {
     pub tables: Tables<'a>,
     pub shard: ShardId,
     /// The shard's copy of the descriptor, which the transaction must validate.
@@ -55,7 +55,7 @@ pub(super) struct Step<'a> {
 }
 
 /// The writes to make for each task.
-pub(super) trait Work: Sync {
+pub trait Work: Sync {
     /// True if the work changes what the table contains.
     const IS_VISIBLE: bool = false;
 
@@ -91,7 +91,7 @@ pub(super) trait Work: Sync {
 }
 
 impl Tables<'_> {
-    pub(super) async fn rewrite<W: Work>(
+    pub async fn rewrite<W: Work>(
         self,
         table: &str,
         work: &W,
@@ -127,7 +127,7 @@ impl Tables<'_> {
 }
 
 /// Returns how often a key counts toward the limits of a transaction. All of its copies count once.
-pub(super) fn writes_per_key(table: &Descriptor) -> usize {
+pub fn writes_per_key(table: &Descriptor) -> usize {
     1 + usize::from(table.replicated)
 }
 

@@ -151,25 +151,25 @@ macro_rules! wit {
     };
 }
 
-/// Returns the values of a record's fields, which must have these names in this order.
+/// Returns the values of the record's fields with these names, in this order. Other fields are
+/// ignored, because a later component may add some to a result.
 #[doc(hidden)]
 pub fn fields(
     record: &str,
     names: &[&str],
     val: Val,
 ) -> Result<impl Iterator<Item = Val> + use<>, Mismatch> {
-    match val {
-        Val::Record(fields)
-            if fields.iter().map(|(name, _)| name.as_str()).eq(names.iter().copied()) =>
-        {
-            Ok(fields.into_iter().map(|(_, val)| val))
-        }
-        Val::Record(_) => {
+    let Val::Record(mut fields) = val else {
+        return Err(Mismatch::new(format!("record {record}"), &val));
+    };
+    for (at, wanted) in names.iter().enumerate() {
+        let Some(found) = fields.iter().skip(at).position(|(name, _)| name == wanted) else {
             let expected = format!("record {record} {{ {} }}", names.join(", "));
-            Err(Mismatch::new(expected, &val))
-        }
-        other => Err(Mismatch::new(format!("record {record}"), &other)),
+            return Err(Mismatch::new(expected, &Val::Record(fields)));
+        };
+        fields[at..=at + found].rotate_right(1);
     }
+    Ok(fields.into_iter().map(|(_, val)| val))
 }
 
 /// Takes the next field of a record.

@@ -4,8 +4,9 @@
 
 use crate::access::permission::{Permission, RunMode, check_names};
 use crate::access::share::Tenant;
+use crate::access::table_scope::{KeyAccess, covers};
 use crate::ids::{ComponentRef, Name, Owner, Timestamp};
-use crate::key::{Key, KeyRange, Pattern, is_internal};
+use crate::key::{Key, KeyRange, Pattern, TABLE_PREFIX, is_internal};
 
 /// The permissions of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +90,19 @@ impl Grant {
         self.require(Permission::Write(Pattern::of_key(key)))
     }
 
+    /// Fails unless the client may read and write every key of a table.
+    pub fn change_table(&self, table: &str) -> Result<(), Permission> {
+        let keys = Pattern::of_table(table);
+        self.require(Permission::Read(keys.clone()))?;
+        self.require(Permission::Write(keys))
+    }
+
+    /// Fails unless the client may read the schema of a table.
+    pub fn describe_table(&self, table: &str) -> Result<(), Permission> {
+        let schema = Pattern::of_name(&format!("{TABLE_PREFIX}{table}/schema/"));
+        self.require(Permission::Read(schema.to_prefix()))
+    }
+
     /// Fails unless the client may write every key.
     pub fn write_all(&self) -> Result<(), Permission> {
         self.require(Permission::Write(Pattern::all()))
@@ -113,7 +127,7 @@ impl Grant {
         component: &ComponentRef,
         function: &str,
     ) -> Result<(), Permission> {
-        let Some(name) = component.name().filter(|name| !name.is_staging()) else {
+        let Some(name) = component.name() else {
             return self.require(Permission::Admin);
         };
         let component = Pattern::of_name(name.as_str());
@@ -151,7 +165,7 @@ impl Grant {
         self.permissions.iter().any(|held| match held {
             Permission::Admin | Permission::Backup => true,
             Permission::Read(own) | Permission::Write(own) => {
-                own.includes(keys) || keys.includes(own)
+                covers(own, keys, KeyAccess::Read) || keys.includes(own)
             }
             _ => false,
         })
@@ -179,7 +193,7 @@ impl Grant {
 
     /// Fails unless the client may upload components or manage timers under this name.
     pub fn deploy(&self, name: &Name) -> Result<(), Permission> {
-        self.require(Permission::Deploy(Pattern::of_name(name.base().as_str())))
+        self.require(Permission::Deploy(Pattern::of_name(name.as_str())))
     }
 
     /// Fails unless the client may upload components under at least one name.

@@ -197,9 +197,6 @@ impl AccessList {
     /// Returns an alias's key scope, which is the union of the scopes of all patterns that match
     /// the alias. `None` means that the deployer's scope applies.
     pub fn key_scope(&self, name: &Name) -> Option<Vec<Pattern>> {
-        if name.is_staging() {
-            return self.key_scope(&name.base());
-        }
         let name = Pattern::of_name(name.as_str());
         let mut all = self.key_scopes.iter().filter(|(names, _)| names.includes(&name)).peekable();
         all.peek()?;
@@ -214,7 +211,7 @@ impl AccessList {
 
     /// Returns true if an alias accepts only signed components.
     pub fn requires_signature(&self, name: &Name) -> bool {
-        self.signed_names().any(|names| names.includes(&Pattern::of_name(name.base().as_str())))
+        self.signed_names().any(|names| names.includes(&Pattern::of_name(name.as_str())))
     }
 
     fn signed_names(&self) -> impl Iterator<Item = &Pattern> {

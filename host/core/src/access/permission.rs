@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use snafu::{ResultExt, Snafu, ensure};
 
+use crate::access::table_scope::{KeyAccess, covers};
 use crate::error_text::debug_is_text;
 use crate::ids::{Name, NameError};
 use crate::key::{Pattern, PatternError};
@@ -23,7 +24,8 @@ pub enum Permission {
     Join(Pattern),
     /// `backup`: read everything a backup needs: keys, changes, components, timers and leases.
     Backup,
-    /// `read:KEYS`: get, scan and watch keys, including historical reads.
+    /// `read:KEYS`: get, scan and watch keys, including historical reads. A pattern that names a
+    /// table and a tag, `@table/NAME/{TAG}*`, covers all keys derived from the rows with that tag.
     Read(Pattern),
     /// `write:KEYS`: set and remove keys, with a time to live or a lease.
     Write(Pattern),
@@ -99,8 +101,12 @@ impl Permission {
             (_, Permission::Sign(_)) => false,
             (Permission::Join(held), Permission::Join(wanted)) => held.includes(wanted),
             (Permission::Admin, _) | (Permission::Backup, Permission::Read(_)) => true,
-            (Permission::Read(held), Permission::Read(wanted)) => held.includes(wanted),
-            (Permission::Write(held), Permission::Write(wanted)) => held.includes(wanted),
+            (Permission::Read(held), Permission::Read(wanted)) => {
+                covers(held, wanted, KeyAccess::Read)
+            }
+            (Permission::Write(held), Permission::Write(wanted)) => {
+                covers(held, wanted, KeyAccess::Write)
+            }
             (Permission::Deploy(held), Permission::Deploy(wanted)) => held.includes(wanted),
             (
                 Permission::Run { mode, component, function },

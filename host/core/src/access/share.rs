@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::table_scope::{KeyAccess, any_covers};
 use crate::ids::Owner;
 use crate::key::Pattern;
 use crate::limits::SHARE_DIVISOR;
@@ -29,10 +30,8 @@ pub struct Tenant {
 impl Tenant {
     /// Returns true if `other` may access every key that this tenant may.
     pub(crate) fn is_within(&self, other: &Tenant) -> bool {
-        let covers = |all: &[Pattern], own: &[Pattern]| {
-            own.iter().all(|keys| all.iter().any(|allowed| allowed.includes(keys)))
-        };
-        covers(&other.read, &self.read) && covers(&other.write, &self.write)
+        self.read.iter().all(|keys| any_covers(&other.read, keys, KeyAccess::Read))
+            && self.write.iter().all(|keys| any_covers(&other.write, keys, KeyAccess::Write))
     }
 }
 

@@ -12,6 +12,7 @@ use crate::apply::scope::call_in_scope;
 use crate::function::{Call, CallInput, CallResult, Functions};
 use crate::ids::{ComponentHash, ComponentRef, Fuel, Revision};
 use crate::key::Key;
+use crate::limits::ALIAS_FUEL_MAX;
 use crate::refusal::Refusal;
 use crate::state::Authority;
 use crate::two_phase::Locks;
@@ -50,7 +51,7 @@ pub(crate) fn evaluate(
         caller,
         principal: call.scope.principal.as_deref(),
         profile,
-        fuel_limit: resolved.fuel_limit,
+        fuel_limit: resolved.fuel_limit(call),
         quantum: context.quantum,
     };
 
@@ -77,11 +78,18 @@ pub(crate) fn evaluate(
 #[derive(Clone, Debug)]
 pub struct Resolved {
     pub component: ComponentHash,
-    pub fuel_limit: Option<Fuel>,
     alias: Option<Arc<Alias>>,
 }
 
 impl Resolved {
+    /// Returns the fuel limit of `call`, unless it is the default.
+    pub fn fuel_limit(&self, call: &Call) -> Option<Fuel> {
+        match &self.alias {
+            Some(alias) => alias.fuel_limit,
+            None => call.scope.fuel_limit.map(|limit| limit.min(Fuel::new(ALIAS_FUEL_MAX))),
+        }
+    }
+
     /// Returns the tenant that deployed the component for `call`, if any.
     pub fn deployer(&self, call: &Call) -> Option<&Tenant> {
         self.alias.as_ref()?.target(call.component.name()?, &call.key).deployer.as_deref()
@@ -97,17 +105,12 @@ pub fn resolve(
     Ok(match component {
         ComponentRef::Name(name) => {
             let Some(alias) = view.components().alias(name)? else { return Ok(None) };
-            let mut fuel_limit = alias.fuel_limit;
-            // A migration runs with the limit of the alias that it deploys.
-            if name.is_staging() {
-                fuel_limit = view.components().alias(&name.base())?.and_then(|it| it.fuel_limit);
-            }
-            Some(Resolved { component: alias.of(name, key), fuel_limit, alias: Some(alias) })
+            Some(Resolved { component: alias.of(name, key), alias: Some(alias) })
         }
         // Check the state, because a removed component may still be cached on this replica but not
         // on others.
         ComponentRef::Hash(hash) => {
-            let resolved = Resolved { component: *hash, fuel_limit: None, alias: None };
+            let resolved = Resolved { component: *hash, alias: None };
             view.components().has_component(hash)?.then_some(resolved)
         }
     })

@@ -4,21 +4,15 @@
 //! newer one, and that nothing imported is visible, expires or enters the change log before the
 //! switch. Out of scope: the stages in which imports are accepted (`reshard.rs`).
 
-use crate::apply::components::import_aliases;
 use crate::apply::context::Context;
-use crate::apply::{quotas, uploads};
 use crate::bug::{Bug, is_injected};
 use crate::codec::encode;
 use crate::digest::DigestBuilder;
-use crate::entry::{Aliases, Import, Outcome, Settings};
-use crate::function::Functions;
+use crate::entry::{Import, Settings};
 use crate::ids::{LeaseId, Owner};
 use crate::key::{Key, is_internal};
-use crate::limits::QUOTAS_MAX;
 use crate::refusal::Refusal;
-use crate::state::{
-    Header, Internal, LeaseImage, Ownership, Resharding, Resident, State, put_derived,
-};
+use crate::state::{Header, Internal, LeaseImage, Resharding, Resident, State, put_derived};
 use crate::view::{HostError, Record};
 
 /// Stores records, or none of them.
@@ -26,7 +20,7 @@ pub fn records<S: State>(
     state: &mut S,
     context: &Context,
     import: &Import,
-) -> Result<Outcome, HostError> {
+) -> Result<Result<(), Refusal>, HostError> {
     let Import { source, as_of, records, leases } = import;
     let header = state.header();
     let arrives = |key: &Key| {
@@ -35,15 +29,15 @@ pub fn records<S: State>(
     };
     let is_late = *as_of < Resharding::imported(state, *source)? && !is_injected(Bug::LateImport);
     if is_late || !records.iter().all(|(key, _)| arrives(key)) {
-        return Ok(Outcome::Refused(Refusal::ReshardOver));
+        return Ok(Err(Refusal::ReshardOver));
     }
     if header.space_alarm {
-        return Ok(Outcome::Refused(Refusal::DiskFull));
+        return Ok(Err(Refusal::DiskFull));
     }
     let has_lease = |record: &&Record| record.lease != LeaseId::NONE;
     let leased = records.iter().filter_map(|(_, record)| record.as_ref()).filter(has_lease);
     if !has_capacity(state.resident(), leased.count()) {
-        return Ok(Outcome::Refused(Refusal::TooManyLeases));
+        return Ok(Err(Refusal::TooManyLeases));
     }
     let mut digest = DigestBuilder::after(header.digest);
     for (key, record) in records {
@@ -61,7 +55,7 @@ pub fn records<S: State>(
     }
     put_derived(state, &Resharding::imported_key(*source), Some(encode(as_of)), header.revision);
     state.set_header(Header { digest: digest.finish(), ..state.header() });
-    Ok(Outcome::resharded(true))
+    Ok(Ok(()))
 }
 
 /// True if `more` leases fit beside those that prepared transactions have reserved.
@@ -125,57 +119,16 @@ pub fn replace_hidden<S: State>(
     Ok(())
 }
 
-/// Stores a source's settings. The outcome reports whether all quotas are counted.
-pub fn settings<S: State>(
-    state: &mut S,
-    context: &Context,
-    settings: &Settings,
-) -> Result<Outcome, HostError> {
-    let Settings { sealed_by, quotas: limits, leases, timers_paused, defaults } = settings;
-    let mut header = state.header();
+/// Stores a source's leases, and whether its timers are paused.
+pub fn settings<S: State>(state: &mut S, settings: &Settings) -> Result<(), Refusal> {
+    let Settings { leases, timers_paused, .. } = settings;
     let resident = state.resident_mut();
-    let new = leases.iter().filter(|it| !resident.leases.is_stored(it.lease)).count();
+    let new = leases.iter().filter(|image| !resident.leases.is_stored(image.lease)).count();
     if !has_capacity(resident, new) {
-        return Ok(Outcome::Refused(Refusal::TooManyLeases));
-    }
-    let new = limits.iter().filter(|(prefix, _)| resident.quotas.get(prefix.begin()).is_none());
-    if resident.quotas.iter().count() + new.count() > QUOTAS_MAX {
-        return Ok(Outcome::Refused(Refusal::TooManyQuotas));
+        return Err(Refusal::TooManyLeases);
     }
     leases.iter().for_each(|image| resident.leases.import(*image));
-    let next = Ownership { router: header.reshard.to, shard: context.shard };
-    for (prefix, limit) in limits {
-        resident.quotas.import(prefix, *limit, next, *sealed_by);
-    }
-    if let Some((profile, retention)) = *defaults {
-        header.profile = profile;
-        resident.change_log.retain(retention, header.revision, context.time);
-    }
-    header.timers_paused |= *timers_paused;
-    state.set_header(header);
-    quotas::count_next_layout(state).map(Outcome::resharded)
-}
-
-/// Replaces a range of aliases. The outcome names a component that must be uploaded first.
-pub fn aliases<S: State>(
-    state: &mut S,
-    functions: &dyn Functions,
-    context: &Context,
-    page: &Aliases,
-) -> Result<Outcome, HostError> {
-    let missing = import_aliases(state, page, &mut |state, component| {
-        uploads::take(state, &(context.caller, *component))
-    })?;
-    for (name, _) in &page.aliases {
-        let Some(alias) = state.alias(name)? else { continue };
-        for target in alias.canary.iter().map(|it| &it.target).chain([alias.current()]) {
-            // Compile before the switch, so that the first calls do not wait.
-            if page.sealed_by.is_none()
-                && let Some(bytes) = state.component(&target.component)?
-            {
-                functions.prepare(&target.component, &bytes);
-            }
-        }
-    }
-    Ok(Outcome::Resharded { is_done: missing.is_none(), missing })
+    let header = state.header();
+    state.set_header(Header { timers_paused: header.timers_paused || *timers_paused, ..header });
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Sets quotas, computes their initial usage, and rejects writes that would exceed them.
+//! Computes the initial usage of quotas, and rejects writes that would exceed them.
 //!
 //! Guarantees that, once a quota's initial usage has been computed, no commit raises its usage
 //! above this shard's share of the limit. Writes that do not increase usage are always allowed. A
@@ -12,10 +12,9 @@ use std::collections::BTreeMap;
 
 use crate::apply::context::Context;
 use crate::bug::{Bug, is_injected};
-use crate::entry::Outcome;
-use crate::key::{Key, Pattern, Value, is_internal};
+use crate::key::{Key, Value, is_internal};
 use crate::refusal::{QuotaUnit, Refusal};
-use crate::state::{Amount, CatalogItem, Ownership, Quota, QuotaLimit, Resharding, State};
+use crate::state::{Amount, Quota, State};
 use crate::transaction::{Operation, Transact, WriteOp};
 use crate::two_phase::{Branch, PartVote};
 use crate::view::HostError;
@@ -25,29 +24,6 @@ type Growth<'a> = BTreeMap<&'a [u8], Amount>;
 
 /// The last value written to each key, or `None` if it was deleted.
 type Written<'a> = BTreeMap<&'a Key, Option<&'a Value>>;
-
-/// Adds a quota, changes its limit, or removes the quota.
-pub fn set<S: State>(
-    state: &mut S,
-    prefix: &Pattern,
-    limit: Option<QuotaLimit>,
-) -> Result<Outcome, HostError> {
-    let Resharding { shard, to: router, .. } = state.header().reshard;
-    let next = state.header().reshard.is_undecided().then_some(Ownership { router, shard });
-    let quotas = &mut state.resident_mut().quotas;
-    let before = quotas.get(prefix.begin()).map(|quota| quota.limit);
-    match (limit, quotas.get(prefix.begin()).cloned()) {
-        (None, _) => quotas.remove(prefix.begin()),
-        (Some(limit), Some(quota)) => quotas.set(Quota { limit, ..quota }),
-        (Some(limit), None) if quotas.has_capacity() => {
-            let quota = Quota::new(prefix, limit, next).count_next(state)?;
-            state.resident_mut().quotas.set(quota);
-        }
-        (Some(_), None) => return Ok(Outcome::Refused(Refusal::TooManyQuotas)),
-    }
-    state.log_catalog(CatalogItem::Quota(prefix.to_prefix(), before));
-    Ok(Outcome::QuotaSet)
-}
 
 /// Counts the next batch of existing keys for a newly created quota, if any.
 pub fn count<S: State>(state: &mut S) -> Result<(), HostError> {

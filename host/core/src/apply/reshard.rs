@@ -15,14 +15,12 @@
 //! or a cancellation, and never by a timer. Out of scope: imports (`import.rs`), and driving the
 //! steps (`aspen-node`). See `docs/design/resharding.md`.
 
-use crate::apply::components::import_aliases;
 use crate::apply::context::Context;
-use crate::apply::{import, quotas};
+use crate::apply::{import, install, quotas};
 use crate::bug::{Bug, is_injected};
 use crate::change::{Cause, ChangeSet};
 use crate::codec::encode;
-use crate::entry::{Aliases, Outcome, ReshardStep, SentPage};
-use crate::function::Functions;
+use crate::entry::{Outcome, ReshardStep, SentPage};
 use crate::ids::{LeaseId, Revision, Timestamp};
 use crate::key::{Key, KeyRange};
 use crate::placement::{LayoutChange, ShardLayout};
@@ -36,7 +34,6 @@ use crate::view::HostError;
 /// Applies one step of the job that makes `change`.
 pub fn run<S: State>(
     state: &mut S,
-    functions: &dyn Functions,
     context: &Context,
     change: LayoutChange,
     step: &ReshardStep,
@@ -60,13 +57,14 @@ pub fn run<S: State>(
         }
         ReshardStep::Begin { attempt } if is_open && attempt == current => {}
         ReshardStep::Import(ref it) if is_open || is_injected(Bug::ImportAfterSwitch) => {
-            return import::records(state, context, it);
+            if let Err(refusal) = import::records(state, context, it)? {
+                return Ok(Outcome::Refused(refusal));
+            }
         }
-        ReshardStep::Settings(ref it) if is_open && it.sealed_by == sealed_by => {
-            return import::settings(state, context, it);
-        }
-        ReshardStep::Aliases(ref it) if is_open && it.sealed_by == sealed_by => {
-            return import::aliases(state, functions, context, it);
+        ReshardStep::Settings(ref settings) if sealed_by == Some(settings.sealed_by) => {
+            if let Err(refusal) = import::settings(state, settings) {
+                return Ok(Outcome::Refused(refusal));
+            }
         }
         ReshardStep::Sent { through, ref page } if is_open => {
             let through = if is_injected(Bug::SentSkipsWrites) { header.revision } else { through };
@@ -74,7 +72,8 @@ pub fn run<S: State>(
             page.iter().try_for_each(|page| advance(state, page))?;
         }
         ReshardStep::Count if is_open => {
-            return quotas::count_next_layout(state).map(Outcome::resharded);
+            let is_done = quotas::count_next_layout(state)?;
+            return Ok(applied(state, is_done));
         }
         ReshardStep::Seal { attempt } if stage == Copying && attempt == current => {
             // Only what the sources send under this seal counts.
@@ -87,11 +86,18 @@ pub fn run<S: State>(
         ReshardStep::Switch { revision, time } if is_open => switch(state, change, revision, time),
         ReshardStep::Cancel if is_open => cancel(state, change),
         ReshardStep::Switch { .. } | ReshardStep::Cancel => {}
-        ReshardStep::Sweep if stage == Sweeping => return sweep(state).map(Outcome::resharded),
+        ReshardStep::Sweep if stage == Sweeping => {
+            let is_done = sweep(state)?;
+            return Ok(applied(state, is_done));
+        }
         ReshardStep::Sweep if stage == Idle => {}
         _ => return Ok(over),
     }
-    Ok(Outcome::resharded(true))
+    Ok(applied(state, true))
+}
+
+fn applied<S: State>(state: &S, is_done: bool) -> Outcome {
+    Outcome::Resharded { is_done, catalog: state.header().catalog }
 }
 
 /// Applies the first step of a job that the shard does not know yet.
@@ -109,7 +115,7 @@ fn join<S: State>(
         // This refuses a late `Begin`.
         ReshardStep::Cancel => {
             state.set_header(Header { reshard: joined, ..header });
-            return Ok(Outcome::resharded(true));
+            return Ok(applied(state, true));
         }
         _ => return Ok(Outcome::Refused(Refusal::ReshardOver)),
     };
@@ -129,7 +135,7 @@ fn join<S: State>(
     if is_source {
         change_log.hold(header.revision, context.time);
     }
-    Ok(Outcome::resharded(true))
+    Ok(applied(state, true))
 }
 
 /// Moves the cursor of the copy or the sweep, unless it is already further.
@@ -156,14 +162,14 @@ fn unseal<S: State>(state: &mut S, stage: ReshardStage) {
 
 fn switch<S: State>(state: &mut S, change: LayoutChange, revision: Revision, time: Timestamp) {
     let header = state.header();
-    let Resharding { shard, attempt, .. } = header.reshard;
+    let shard = header.reshard.shard;
     let revision = if is_injected(Bug::OwnRevisions) { header.revision.next() } else { revision };
     let Resident { leases, tombstones, quotas, change_log, .. } = state.resident_mut();
     let leaves = |lease: &LeaseId| lease_target(leases, &change, shard, *lease) != Some(shard);
     let all = leases.visible().take_while(|_| change.is_source(shard));
     let gone = Vec::from_iter(all.map(|it| it.lease).filter(leaves));
     leases.switch(&gone);
-    quotas.end_reshard(Ownership { router: change.from, shard }, Some(attempt));
+    quotas.switch_layout();
     // A range that was read under the old layout may have keys on a shard that it did not cover.
     let is_exempt = is_injected(Bug::HorizonOnTargets) && change.is_source(shard);
     if !is_injected(Bug::KeepHorizon) && !is_exempt {
@@ -184,7 +190,7 @@ fn switch<S: State>(state: &mut S, change: LayoutChange, revision: Revision, tim
 fn cancel<S: State>(state: &mut S, change: LayoutChange) {
     let Header { reshard: Resharding { shard, .. }, revision, clock, .. } = state.header();
     let Resident { quotas, change_log, .. } = state.resident_mut();
-    quotas.end_reshard(Ownership { router: change.from, shard }, None);
+    quotas.cancel_next_layout();
     change_log.release(revision, clock);
     begin_sweep(state, change.is_target(shard));
 }
@@ -214,7 +220,7 @@ fn sweep<S: State>(state: &mut S) -> Result<bool, HostError> {
     }
     state.resident_mut().leases.remove_hidden();
     if !router.has(shard) {
-        import_aliases(state, &Aliases::default(), &mut |_, _| Ok(None))?;
+        install::uninstall(state)?;
         state.set_header(Header { timers_paused: false, ..state.header() });
     }
     update(state, |it| it.stage = ReshardStage::Idle);

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::apply::components::restore_deployer;
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::digest::DigestBuilder;
@@ -54,7 +53,7 @@ pub fn restore<S: State>(
     }
     header.revision = header.revision.max(part.revision);
     header.last_lease = header.last_lease.max(part.last_lease);
-    // The timers' components are uploaded just before the last part.
+    // The timers' components are installed just before the last part.
     header.timers_paused =
         (part.pauses_timers || !part.is_last) && TimerQueue::last_change(state)?.is_some();
     header.digest = digest.finish();
@@ -69,7 +68,6 @@ pub fn restore<S: State>(
     if part.is_last {
         resident.leases.rebase(RestoredPart::DUE, context.time);
     }
-    part.deployers.iter().try_for_each(|deployer| restore_deployer(state, deployer))?;
     Ok(Outcome::Restored.into())
 }
 

@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use crate::access::Tenant;
+use crate::access::{KeyAccess, Tenant, any_covers, maintains_global_entry};
 use crate::apply::timer_writes::{adopt, is_timer};
 use crate::bug::{Bug, is_injected};
 use crate::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
@@ -31,16 +31,19 @@ pub fn call_in_scope(
     let mut keys = call.scope.keys.as_deref().or(deployer.map(|it| &it.read[..]));
     let mut writable = call.scope.keys.as_deref().or(deployer.map(|it| &it.write[..]));
     let limit = authority.and_then(|authority| authority.keys.as_ref());
-    let narrowed = limit.map(|it| (intersect(&it.read, keys), intersect(&it.write, writable)));
+    let narrowed = limit.map(|limit| {
+        let read = intersect(&limit.read, keys, KeyAccess::Read);
+        (read, intersect(&limit.write, writable, KeyAccess::Write))
+    });
     if let Some((read, write)) = &narrowed {
         (keys, writable) = (Some(&read[..]), Some(&write[..]));
     }
     let (mut called, mut fault) = if keys.is_none() {
         (functions.call(view, input)?, None)
     } else {
-        let scoped = ScopedView { view, keys, violation: RefCell::default() };
+        let scoped = ScopedView::new(view, keys, KeyAccess::Read);
         let called = functions.call(&scoped, input)?;
-        let writes = ScopedView { view, keys: writable, violation: RefCell::default() };
+        let writes = ScopedView::new(view, writable, KeyAccess::Write);
         let mut written = called.writes.iter().filter(|write| !is_timer(write));
         let written = written.find_map(|write| writes.key_fault(write.key()));
         (called, scoped.violation.into_inner().or(written))
@@ -64,12 +67,20 @@ pub fn call_in_scope(
     Ok(called)
 }
 
-/// Returns the keys of `limit` that are also in `scope`. Two patterns are nested or disjoint.
-pub(super) fn intersect(limit: &[Pattern], scope: Option<&[Pattern]>) -> Vec<Pattern> {
+/// Returns the patterns of `limit` and `scope` that both of them cover.
+pub(super) fn intersect(
+    limit: &[Pattern],
+    scope: Option<&[Pattern]>,
+    access: KeyAccess,
+) -> Vec<Pattern> {
     let scope = scope.unwrap_or(limit);
-    let is_in = |all: &[Pattern], keys: &Pattern| all.iter().any(|allowed| allowed.includes(keys));
-    let both = limit.iter().chain(scope).filter(|keys| is_in(limit, keys) && is_in(scope, keys));
-    both.collect::<BTreeSet<_>>().into_iter().cloned().collect()
+    let mut both = BTreeSet::new();
+    for keys in limit.iter().chain(scope) {
+        if any_covers(limit, keys, access) && any_covers(scope, keys, access) {
+            both.insert(keys.clone());
+        }
+    }
+    both.into_iter().collect()
 }
 
 /// A view that exposes only the keys in a scope and records the first attempt to read any other
@@ -77,18 +88,26 @@ pub(super) fn intersect(limit: &[Pattern], scope: Option<&[Pattern]>) -> Vec<Pat
 struct ScopedView<'a> {
     view: &'a dyn View,
     keys: Option<&'a [Pattern]>,
+    access: KeyAccess,
     violation: RefCell<Option<GuestFault>>,
 }
 
-impl ScopedView<'_> {
+impl<'a> ScopedView<'a> {
+    fn new(view: &'a dyn View, keys: Option<&'a [Pattern]>, access: KeyAccess) -> Self {
+        Self { view, keys, access, violation: RefCell::default() }
+    }
+
     /// Returns the fault that accessing `keys` would cause, if any.
     fn fault(&self, keys: Pattern) -> Option<GuestFault> {
-        let is_allowed = self.keys.is_none_or(|scope| scope.iter().any(|it| it.includes(&keys)));
+        let is_allowed = self.keys.is_none_or(|scope| any_covers(scope, &keys, self.access));
         (!is_allowed).then_some(GuestFault::OutOfScope { keys })
     }
 
     fn key_fault(&self, key: &Key) -> Option<GuestFault> {
-        self.fault(Pattern::of_key(key))
+        let fault = self.fault(Pattern::of_key(key))?;
+        // A guest reads a global index only by a scan, so this access is the host's.
+        let is_derived = maintains_global_entry(self.keys?, key.as_bytes());
+        (!is_derived).then_some(fault)
     }
 
     /// Records the fault caused by a read, if any. Returns true if the read may proceed.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use smallvec::SmallVec;
 
-use crate::access::is_within_share;
+use crate::access::{KeyAccess, any_covers, is_within_share};
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::writer::{Writer, operate};
@@ -101,7 +101,7 @@ pub fn check_revocable<S: State>(
             continue;
         }
         for key in leases.keys(lease).map(Pattern::of_key) {
-            if !tenant.write.iter().any(|keys| keys.includes(&key)) {
+            if !any_covers(&tenant.write, &key, KeyAccess::Write) {
                 return Err(Refusal::LeaseKeyDenied { lease });
             }
             count += 1;

@@ -91,7 +91,7 @@ impl CrossShardCall {
             caller: self.requester.caller,
             principal: call.scope.principal.as_deref(),
             profile: header.profile,
-            fuel_limit: resolved.fuel_limit,
+            fuel_limit: resolved.fuel_limit(call),
             quantum: None,
         };
         let authority = timer.map(|timer| &timer.authority);

@@ -12,18 +12,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Tenant;
 use crate::bug::{Bug, is_injected};
+use crate::entry::catalog::{CatalogChange, CheckedChange};
 use crate::entry::outcome::Outcome;
 use crate::entry::reshard::ReshardStep;
 use crate::function::Call;
 use crate::ids::{
-    Caller, ComponentHash, Fuel, LayoutId, LeaseId, Name, Owner, ProfileId, RequestId, Revision,
+    Caller, CatalogVersion, ComponentHash, Fuel, LayoutId, LeaseId, Owner, RequestId, Revision,
     Timestamp, TxnId,
 };
-use crate::key::{Key, Pattern};
+use crate::key::Key;
 use crate::limits::{BATCH_OPERATIONS_MAX, BATCH_READERS_MAX};
 use crate::placement::LayoutChange;
 use crate::state::{
-    JobSpec, JobStep, LeaseImage, NewTimer, QuotaLimit, Retention, TimerId, TimerRun,
+    CatalogUpdate, JobSpec, JobStep, JobWrite, LeaseImage, NewTimer, TimerId, TimerRun,
 };
 use crate::transaction::{Claim, Operation, Transact};
 use crate::two_phase::{Decide, Decision, Finish, Prepare, Reserve};
@@ -63,40 +64,21 @@ pub enum Command {
     Transact(Transact),
     /// Runs a function and applies its writes.
     Call(Call),
-    /// Stores a component and points an alias to it.
-    Upload(Upload),
-    /// Stores a part of a component that is too large for one entry.
+    /// Stores a part of a component. A client sends the parts of a large component to shard 0, and
+    /// the leader of any other shard copies a component in the same way.
     UploadPart(UploadPart),
-    /// Assembles the parts and points an alias to the component. Before this command is proposed,
-    /// the leader and the other replicas each read the stored parts, then validate and compile the
-    /// component. Applying the command concatenates the parts, verifies the hash, stores the
-    /// component, updates the alias and removes the parts.
-    FinishUpload {
-        name: Name,
-        /// The hash of the complete component.
-        component: ComponentHash,
-    },
-    /// Points an alias to a stored component.
-    Point {
-        /// The alias to create or update.
-        name: Name,
-        component: ComponentHash,
-        /// If the caller is an administrator, the component's default key scope is copied from this
-        /// alias. If the caller is a tenant, the tenant's own permissions apply instead.
-        source: Option<Name>,
-    },
-    /// Sends a share of an alias's calls to another stored component.
-    Canary {
-        /// An existing alias.
-        name: Name,
-        /// The canary component and the percentage of key tags routed to it; `None` removes the
-        /// canary.
-        canary: Option<(ComponentHash, u8)>,
-        /// As in [`Command::Point`].
-        source: Option<Name>,
-    },
-    /// Removes an alias and any components that no other alias references.
-    RemoveName { name: Name },
+    /// Discards the parts of a component that the caller has uploaded.
+    AbortUpload(ComponentHash),
+    /// Changes the catalog, or starts a job that does. Proposed by the leader of shard 0.
+    ChangeCatalog(Box<CheckedChange>),
+    /// Assembles the copied parts of a component that `version` of the catalog needs. Proposed by
+    /// the leader.
+    StoreComponent { component: ComponentHash, version: CatalogVersion },
+    /// Installs a later version of the catalog. Proposed by the leader.
+    InstallCatalog(Box<CatalogUpdate>),
+    /// Installs a restored catalog on shard 0, after removing from it the components that the
+    /// backup did not have.
+    RestoreCatalog,
     /// Creates or replaces a timer.
     SetTimer(NewTimer),
     /// Deletes a timer.
@@ -109,16 +91,13 @@ pub enum Command {
     Finish(Finish),
     /// Records the final outcome of a cross-shard request that had no effect, so that no other
     /// attempt can commit. Proposed by nodes on the coordinator's shard. Also replaces a large
-    /// write that the leader refuses under the space alarm.
+    /// write that the leader refuses under the space alarm, and a refused change of the catalog.
     Conclude(Box<Outcome>),
     /// Discards decisions that every shard has applied. Proposed by nodes.
     Forget(Vec<TxnId>),
     /// Advances entry time, which triggers expiration and continues the initial key count for a new
     /// quota. Proposed by the leader.
     Tick,
-    /// Changes the shard's function profile. Proposed by the leader once every replica has reported
-    /// support for the new profile.
-    SwitchProfile(ProfileId),
     /// Makes each replica hash its state as of this entry. The only effect on the state is to
     /// advance entry time. Proposed by the leader at a client's request.
     Verify,
@@ -129,24 +108,15 @@ pub enum Command {
         /// `u64::MAX` means that it is unknown.
         gap_ms: u64,
     },
-    /// Changes the retention limits of the shard's change log.
-    Retain(Retention),
     /// Has no effect other than advancing entry time. Proposed by the leader.
     Noop,
     /// Loads part of a backup into a shard that is not yet serving clients.
     Restore(Box<RestoredPart>),
-    /// Sets or removes the quota on the data under a prefix.
-    SetQuota {
-        /// The key prefix to limit.
-        prefix: Pattern,
-        /// The total limit across all shards; `None` removes the quota.
-        limit: Option<QuotaLimit>,
-    },
     /// Resumes the timers that a restore paused.
     Unpause,
     /// Fires a timer that is due. Proposed by the leader.
     FireTimer(TimerRun),
-    /// Removes a tenant's sessions, timers and unfinished uploads.
+    /// Removes a tenant's sessions, timers and unfinished uploads, and cancels its jobs.
     Release {
         owner: Owner,
         /// If true, also expires the tenant's leases and TTLs, which deletes the attached keys.
@@ -159,15 +129,12 @@ pub enum Command {
     Recall,
     /// Makes a failed timer pending again.
     RetryTimer(TimerId),
-    /// Starts a schema change. Sent to shard 0.
-    StartJob(Box<JobSpec>),
     /// Cancels the job with this number, if it has this specification. Sent to shard 0.
     CancelJob { id: u64, spec: Box<JobSpec> },
-    /// Takes one step of a job. Sent by the node that runs it.
+    /// Stores the next state of a job. Sent to shard 0 by the node that runs the job.
     AdvanceJob(Box<JobStep>),
-    /// Sets the fuel limit of an alias, up to [`crate::limits::ALIAS_FUEL_MAX`]. `None` restores
-    /// the default.
-    LimitFuel { name: Name, limit: Option<Fuel> },
+    /// Copies or deletes rows for a job. Sent by the node that runs the job.
+    WriteForJob(Box<JobWrite>),
     /// Queues for the locks of a cross-shard transaction. Proposed by nodes.
     Reserve(Reserve),
     /// Raises or clears the space alarm, under which writes that add data are refused. Proposed by
@@ -182,6 +149,17 @@ pub enum Command {
     MeterChanges(BTreeMap<Owner, NonZeroU32>),
 }
 
+/// Who may send a [`Command`] in a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Senders {
+    /// Any client that has the permission.
+    Clients,
+    /// Only the nodes of the cluster.
+    Nodes,
+    /// Nobody: a leader creates the command itself.
+    None,
+}
+
 impl Entry {
     /// Returns the principal that the entry counts against.
     pub fn owner(&self) -> Owner {
@@ -190,26 +168,24 @@ impl Entry {
 }
 
 impl Command {
-    /// True if clients may submit the command.
-    pub fn is_for_clients(&self) -> bool {
+    /// Returns who may send the command in a request.
+    pub fn senders(&self) -> Senders {
         match self {
-            Command::OpenSession | Command::Transact(_) | Command::Unpause => true,
-            Command::Call(_) | Command::Upload(_) | Command::SetQuota { .. } => true,
-            Command::UploadPart(_) | Command::FinishUpload { .. } => true,
-            Command::Point { .. } | Command::RemoveName { .. } | Command::Canary { .. } => true,
-            Command::SetTimer(_)
-            | Command::CancelTimer(_)
-            | Command::RetryTimer(_)
-            | Command::Retain(_) => true,
-            Command::Tick | Command::SwitchProfile(_) | Command::Prepare(_) => false,
-            Command::Decide(_) | Command::Finish(_) | Command::Noop => false,
-            Command::Forget(_) | Command::Conclude(_) => false,
-            Command::Verify | Command::Resume { .. } | Command::Restore(_) => false,
-            Command::Release { .. } | Command::Bind { .. } | Command::Recall => true,
-            Command::StartJob(_) | Command::CancelJob { .. } | Command::AdvanceJob(_) => true,
-            Command::LimitFuel { .. } => true,
-            Command::FireTimer(_) | Command::Reserve(_) | Command::SpaceAlarm(_) => false,
-            Command::Reshard(..) | Command::DiscardChanges | Command::MeterChanges(_) => false,
+            Command::OpenSession | Command::Transact(_) | Command::Call(_) => Senders::Clients,
+            Command::UploadPart(_) | Command::AbortUpload(_) => Senders::Clients,
+            Command::SetTimer(_) | Command::CancelTimer(_) => Senders::Clients,
+            Command::RetryTimer(_) | Command::Unpause => Senders::Clients,
+            Command::Release { .. } | Command::CancelJob { .. } => Senders::Clients,
+            Command::Bind { .. } | Command::Recall => Senders::Clients,
+            Command::AdvanceJob(_) | Command::WriteForJob(_) => Senders::Nodes,
+            Command::ChangeCatalog(_) | Command::InstallCatalog(_) => Senders::None,
+            Command::StoreComponent { .. } | Command::RestoreCatalog => Senders::None,
+            Command::Tick | Command::Noop | Command::FireTimer(_) => Senders::None,
+            Command::Reserve(_) | Command::Prepare(_) | Command::Decide(_) => Senders::None,
+            Command::Finish(_) | Command::Forget(_) | Command::Conclude(_) => Senders::None,
+            Command::Verify | Command::Resume { .. } | Command::Restore(_) => Senders::None,
+            Command::SpaceAlarm(_) | Command::Reshard(..) => Senders::None,
+            Command::DiscardChanges | Command::MeterChanges(_) => Senders::None,
         }
     }
 
@@ -225,10 +201,12 @@ impl Command {
 
     /// True if the command is valid under every shard layout, and on a sealed shard. Such a command
     /// concerns no keys, completes a transaction that is already prepared, or changes the layout.
+    /// A shard also installs the catalog at any time; see `apply/install.rs`.
     pub fn ignores_layout(&self) -> bool {
         use Command::{Decide, Finish, Forget, Noop, OpenSession, Resume, Tick, Verify};
         matches!(self, OpenSession | Tick | Noop | Verify | Resume { .. })
             || matches!(self, Decide(_) | Finish(_) | Forget(_) | Command::SpaceAlarm(_))
+            || matches!(self, Command::StoreComponent { .. } | Command::InstallCatalog(_))
             || matches!(
                 self,
                 Command::Reshard(..) | Command::DiscardChanges | Command::MeterChanges(_)
@@ -237,28 +215,16 @@ impl Command {
 
     /// True if apply checks the command against the keys that its tenant may access.
     pub fn needs_key_permissions(&self) -> bool {
-        let revokes = |operation: &Operation| matches!(operation, Operation::Revoke(_));
-        self.deploys() || matches!(self, Command::Transact(it) if it.operations().any(revokes))
-    }
-
-    /// True if the command assigns a component to an alias.
-    pub fn deploys(&self) -> bool {
-        use Command::{Canary, FinishUpload, Point, Upload};
-        matches!(self, Upload(_) | FinishUpload { .. } | Point { .. } | Canary { .. })
-    }
-
-    /// True if the command assigns a component to an alias from that alias's staging alias.
-    pub fn activates_staged(&self) -> bool {
         match self {
-            Command::Point { name, component, source }
-            | Command::Canary { name, canary: Some((component, _)), source } => {
-                *source == Some(name.staging(component.as_bytes()))
+            Command::Transact(transact) => {
+                transact.operations().any(|operation| matches!(operation, Operation::Revoke(_)))
             }
+            Command::ChangeCatalog(checked) => matches!(checked.change, CatalogChange::Deploy(_)),
             _ => false,
         }
     }
 
-    /// For a step of a cross-shard transaction or a reshard, returns the time that another shard
+    /// For a command that follows from an entry of another shard, returns the time which that shard
     /// has reached. Applying the command advances this shard's entry time to at least that time.
     pub fn follows(&self) -> Option<Timestamp> {
         match self {
@@ -266,6 +232,7 @@ impl Command {
             Command::Finish(_) if is_injected(Bug::SlowFinish) => None,
             Command::Decide(Decide { decision: Decision::Commit { time, .. }, .. }) => Some(*time),
             Command::Finish(finish) => finish.time,
+            Command::InstallCatalog(update) => Some(update.time),
             Command::Reshard(_, step) if let ReshardStep::Switch { time, .. } = **step => {
                 Some(time)
             }
@@ -281,10 +248,13 @@ impl fmt::Display for Command {
             Command::OpenSession => "open a session",
             Command::Transact(_) => "a transaction",
             Command::Call(_) => "a call",
-            Command::Upload(_) => "an upload",
             Command::Tick => "advance the clock",
             Command::UploadPart(_) => "upload a part",
-            Command::FinishUpload { .. } => "complete a multipart upload",
+            Command::AbortUpload(_) => "abort an upload",
+            Command::ChangeCatalog(_) => "change the catalog",
+            Command::StoreComponent { .. } => "store a component",
+            Command::InstallCatalog(_) => "install the catalog",
+            Command::RestoreCatalog => "restore the catalog",
             Command::Prepare(_) => "prepare a cross-shard transaction",
             Command::Reserve(_) => "reserve keys for a cross-shard transaction",
             Command::Decide(_) => "decide a cross-shard transaction",
@@ -298,35 +268,20 @@ impl fmt::Display for Command {
             Command::DiscardChanges => "discard the change log",
             Command::Conclude(_) => "conclude a request that had no effect",
             Command::Forget(_) => "discard finished cross-shard transactions",
-            Command::Point { .. } => "set an alias",
-            Command::RemoveName { .. } => "remove an alias",
-            Command::LimitFuel { .. } => "set a fuel limit",
-            Command::Canary { .. } => "set or remove a canary",
             Command::SetTimer(_) => "set a timer",
             Command::CancelTimer(_) => "cancel a timer",
             Command::RetryTimer(_) => "retry a timer",
-            Command::StartJob(_) => "start a job",
             Command::CancelJob { .. } => "cancel a job",
             Command::AdvanceJob(_) => "advance a job",
-            Command::SwitchProfile(_) => "switch the function profile",
+            Command::WriteForJob(_) => "write rows for a job",
             Command::Verify => "hash the state",
             Command::Resume { .. } => "resume after an outage",
-            Command::Retain(_) => "set the change log retention",
-            Command::SetQuota { .. } => "set or remove a quota",
             Command::Unpause => "resume paused timers",
             Command::FireTimer(_) => "fire a timer",
             Command::Release { .. } => "release a principal's resources",
             Command::Restore(_) => "restore part of a backup",
         })
     }
-}
-
-/// An upload: the component and its alias.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Upload {
-    /// The name of the alias.
-    pub name: Name,
-    pub bytes: Bytes,
 }
 
 /// One part of an upload. Out-of-order parts are ignored.
@@ -355,8 +310,6 @@ pub struct RestoredPart {
     pub records: Vec<(Key, Record)>,
     /// If true in the last part, the restored timers are paused.
     pub pauses_timers: bool,
-    /// Records which tenant deployed each of an alias's components. Set only in the last part.
-    pub deployers: Vec<(Name, ComponentHash, Tenant)>,
     /// True for the final part, which restarts the lease timers.
     pub is_last: bool,
 }

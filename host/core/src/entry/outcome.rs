@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{decode, encode_inline, take};
 use crate::function::{CallEnd, GuestFault};
-use crate::ids::{ComponentHash, Fuel, ProfileId, Revision, SessionId, Timestamp, TxnId, Version};
+use crate::ids::{CatalogVersion, Fuel, Revision, SessionId, Timestamp, TxnId, Version};
 use crate::key::{Key, is_internal};
 use crate::refusal::Refusal;
 use crate::state::TimerChange;
@@ -69,21 +69,16 @@ pub enum Outcome {
         /// The amount of fuel charged, which for a fault is the call's entire fuel limit.
         fuel: Fuel,
     },
-    /// The component is stored, and its alias points to it.
-    Uploaded { component: ComponentHash },
+    /// The catalog has the change. Shards other than shard 0 may not have installed it yet.
+    CatalogChanged {
+        version: CatalogVersion,
+        /// The job that completes the change, if it needs one.
+        job: Option<u64>,
+    },
     /// The part was stored, or ignored as out of order.
     PartStored {
         /// The number of bytes stored so far, which is also the offset of the next part.
         bytes: u64,
-    },
-    /// The alias points to the component.
-    AliasSet,
-    /// The alias was removed or did not exist.
-    NameRemoved {
-        /// True if the alias existed.
-        existed: bool,
-        /// The number of components removed with the alias.
-        components: u32,
     },
     /// The timer was set.
     TimerSet {
@@ -101,16 +96,10 @@ pub enum Outcome {
     Decided(Decision, Vec<(u16, Bytes)>),
     /// The decision was applied by this entry or an earlier one.
     Finished,
-    /// Any leases that were due have expired; the entry had no other effect.
+    /// The entry was applied, and has no result.
     Ticked,
-    /// The shard's functions now run with this profile.
-    ProfileSwitched { profile: ProfileId },
-    /// The change log's retention was updated.
-    Retained,
     /// The backup part was restored.
     Restored,
-    /// The quota was set or removed.
-    QuotaSet,
     /// The owner's resources were released.
     Released {
         /// True if timers remain, so that the command must be repeated.
@@ -125,14 +114,14 @@ pub enum Outcome {
         /// The result of its transaction closure.
         result: Bytes,
     },
-    /// The job with this number was started or canceled.
-    Job { id: u64 },
+    /// The job with this number was canceled.
+    JobCanceled { id: u64 },
     /// A step of a reshard was applied.
     Resharded {
         /// False if work of the step's kind remains.
         is_done: bool,
-        /// A component that an imported alias needs.
-        missing: Option<ComponentHash>,
+        /// The version of the catalog that the shard has installed.
+        catalog: CatalogVersion,
     },
 }
 
@@ -145,10 +134,6 @@ impl Outcome {
             CallEnd::Faulted(fault) => Outcome::Faulted { fault, fuel },
             CallEnd::Refused(refusal) => Outcome::Refused(refusal),
         }
-    }
-
-    pub(crate) fn resharded(is_done: bool) -> Outcome {
-        Outcome::Resharded { is_done, missing: None }
     }
 
     /// Encodes [`Outcome::Committed`] from borrowed results.

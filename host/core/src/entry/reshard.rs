@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Name, ProfileId, Revision, ShardId, Timestamp};
-use crate::key::{Key, Pattern};
-use crate::state::{LeaseImage, QuotaLimit, Retention};
-use crate::view::{Alias, Record};
+use crate::ids::{Revision, ShardId, Timestamp};
+use crate::key::Key;
+use crate::state::LeaseImage;
+use crate::view::Record;
 
 /// One step of a change of the shard count. Any step may be repeated or arrive late.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,10 +17,8 @@ pub enum ReshardStep {
     Begin { attempt: u32 },
     /// Stores copies of records on a target.
     Import(Import),
-    /// Stores a source's quotas and leases on a target.
+    /// Stores a source's leases on a target.
     Settings(Settings),
-    /// Replaces some of the aliases of a new shard.
-    Aliases(Aliases),
     /// Records on a source that the targets have stored its imports.
     Sent {
         /// The revision through which all changes have been sent.
@@ -62,28 +60,12 @@ pub struct SentPage {
     pub keys: u64,
 }
 
-/// The state of a source that is not in its change log.
+/// The state of a sealed source that is not in its change log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// The attempt that had sealed the source. Only such settings survive the switch; the others
-    /// let the target do slow work before the pause.
-    pub sealed_by: Option<u32>,
-    pub quotas: Vec<(Pattern, QuotaLimit)>,
+    /// The attempt that has sealed the source.
+    pub sealed_by: u32,
     /// Leases that clients refer to by id.
     pub leases: Vec<LeaseImage>,
     pub timers_paused: bool,
-    /// The function profile and the retention, from shard 0 to a new shard.
-    pub defaults: Option<(ProfileId, Retention)>,
-}
-
-/// The aliases of shard 0 within a range of names.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Aliases {
-    /// As in [`Settings`].
-    pub sealed_by: Option<u32>,
-    /// The exclusive start of the range, unless it is the first.
-    pub after: Option<Name>,
-    /// The inclusive end of the range, unless it is the last.
-    pub through: Option<Name>,
-    pub aliases: Vec<(Name, Alias)>,
 }

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{CallerPrincipal, ComponentRef};
+use crate::ids::{CallerPrincipal, ComponentRef, Fuel};
 use crate::key::{Key, Pattern};
 use crate::limits::{NAME_BYTES_MAX, VALS_BYTES_MAX};
 use crate::refusal::Refusal;
@@ -23,7 +23,8 @@ pub struct Call {
     pub args: Bytes,
     /// The call's preconditions. The function runs only if all of them hold.
     pub reads: Vec<Read>,
-    /// Set by the node that receives the call, which keeps only the client's `cross_shard`.
+    /// Set by the node that receives the call, which keeps the client's `cross_shard`. A call by
+    /// hash, which only an administrator may make, also keeps its `keys` and `fuel_limit`.
     pub scope: CallScope,
 }
 
@@ -37,6 +38,8 @@ pub struct CallScope {
     pub principal: Option<Box<CallerPrincipal>>,
     /// True if the caller lets the function cross shards, even if it is not declared to.
     pub cross_shard: bool,
+    /// The fuel limit of a call by hash, which has no alias to take it from.
+    pub fuel_limit: Option<Fuel>,
 }
 
 impl Call {

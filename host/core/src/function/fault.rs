@@ -57,7 +57,7 @@ pub enum GuestFault {
     OtherTag { keys: Pattern },
     /// The guest asked for the revision of its writes in a cross-shard call.
     RevisionUnknown,
-    /// The guest wrote a table's key directly.
+    /// The guest wrote a table's key, or read an entry of a global index, directly.
     TableKey,
     /// A table or index does not exist, differs from the guest's declaration, or is corrupt.
     Table,
@@ -131,7 +131,7 @@ impl fmt::Display for GuestFault {
                  commit: use a counter key instead"
             ),
             Self::ResultTooLarge => write!(f, "result exceeds {VALS_BYTES_MAX} bytes"),
-            Self::TableKey => write!(f, "wrote a key under {TABLE_PREFIX}: use the table API"),
+            Self::TableKey => write!(f, "accessed a key under {TABLE_PREFIX}: use the table API"),
             Self::Table => write!(f, "cannot use a table"),
             Self::SchemaChanging => {
                 write!(f, "a schema change is in progress (see `aspen table jobs`)")

@@ -28,17 +28,6 @@ impl Manifest {
     pub fn function(&self, name: &str) -> Option<&FunctionSignature> {
         self.functions.iter().find(|function| function.name == name)
     }
-
-    /// Returns the functions of an earlier component that this component removes or changes
-    /// incompatibly, each paired with its new signature, if any. Arguments are positional, so a
-    /// parameter may be renamed but not moved.
-    pub fn breaks<'a>(
-        &'a self,
-        before: &'a Manifest,
-    ) -> Vec<(&'a FunctionSignature, Option<&'a FunctionSignature>)> {
-        let all = before.functions.iter().map(|old| (old, self.function(&old.name)));
-        all.filter(|(old, now)| now.is_none_or(|new| !new.replaces(old))).collect()
-    }
 }
 
 /// One exported function.
@@ -72,15 +61,6 @@ impl FunctionSignature {
     pub fn reorders(&self, other: &FunctionSignature) -> bool {
         let position = |old: &Field| self.params.iter().position(|new| new.name == old.name);
         other.params.iter().enumerate().any(|(at, old)| position(old).is_some_and(|it| it != at))
-    }
-
-    /// True if this function accepts the calls of `other` and returns the same type.
-    fn replaces(&self, other: &FunctionSignature) -> bool {
-        let types = self.params.iter().map(|param| &param.ty);
-        types.eq(other.params.iter().map(|param| &param.ty))
-            && !self.reorders(other)
-            && self.result == other.result
-            && self.routing.keeps_keys_of(&other.routing)
     }
 }
 
@@ -258,35 +238,6 @@ impl fmt::Display for FunctionSignature {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn removed_or_retyped_functions_are_breaking_changes() {
-        let function = |name: &str, param: &str, ty, result| {
-            let params = vec![Field { name: param.into(), ty }];
-            FunctionSignature { name: name.into(), params, result, routing: Routing::default() }
-        };
-        let manifest = |functions| {
-            let component = ComponentHash::of(b"");
-            Manifest { component, bytes: 0, functions, tables: vec![] }
-        };
-        let before = manifest(vec![
-            function("gone", "a", Type::U64, None),
-            function("param", "a", Type::U64, None),
-            function("result", "a", Type::U64, None),
-            function("same", "a", Type::U64, None),
-        ]);
-        let after = manifest(vec![
-            function("new", "a", Type::U64, None),
-            function("param", "a", Type::U32, None),
-            function("result", "a", Type::U64, Some(Type::U64)),
-            function("same", "b", Type::U64, None),
-        ]);
-        let broken = after.breaks(&before);
-        let broken = broken.iter().map(|(old, new)| (&*old.name, new.is_some()));
-        let broken: Vec<_> = broken.collect();
-        assert_eq!(broken, [("gone", false), ("param", true), ("result", true)]);
-        assert_eq!(before.breaks(&before), []);
-    }
 
     #[test]
     fn signature_is_displayed_as_wit() {

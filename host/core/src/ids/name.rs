@@ -10,11 +10,8 @@ use snafu::{Snafu, ensure};
 use crate::error_text::debug_is_text;
 use crate::limits::NAME_BYTES_MAX;
 
-/// The character that precedes the suffix of a staging alias.
-const STAGING: char = '~';
-
 /// A component, role or principal name: 1 to 64 characters from `a-z 0-9 - _ . /`, starting with
-/// a letter. The name of a [staging alias](Name::staging) also has a suffix.
+/// a letter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Name(String);
@@ -41,37 +38,15 @@ impl Name {
     /// Validates a string and converts it to a name.
     pub fn new(name: impl Into<String>) -> Result<Self, NameError> {
         let name = name.into();
-        let is_suffix =
-            |it: &str| it.len() == 16 && it.bytes().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f'));
-        let parts = name.split_once(STAGING).filter(|(_, suffix)| is_suffix(suffix));
-        let base = parts.map_or(&*name, |(base, _)| base);
-        ensure!((1..=NAME_BYTES_MAX).contains(&base.len()), LengthSnafu { bytes: base.len() });
+        ensure!((1..=NAME_BYTES_MAX).contains(&name.len()), LengthSnafu { bytes: name.len() });
         let body = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || b"-_./".contains(&c);
-        let good = name.as_bytes()[0].is_ascii_lowercase() && base.bytes().all(body);
+        let good = name.as_bytes()[0].is_ascii_lowercase() && name.bytes().all(body);
         ensure!(good, CharacterSnafu { name });
         Ok(Self(name))
     }
 
     pub fn as_str(&self) -> &str {
         &self.0
-    }
-
-    /// Returns the alias that holds a component while a job prepares its tables: this name, `~`,
-    /// and the first 16 hexadecimal digits of the component's hash. It has the permissions, key
-    /// scope and signatures of this name.
-    pub fn staging(&self, hash: &[u8; 32]) -> Name {
-        let start = u64::from_be_bytes(std::array::from_fn(|at| hash[at]));
-        Self(format!("{}{STAGING}{start:016x}", self.base()))
-    }
-
-    /// Returns true for a [staging alias](Self::staging).
-    pub fn is_staging(&self) -> bool {
-        self.0.contains(STAGING)
-    }
-
-    /// Returns the name without the suffix of a staging alias.
-    pub fn base(&self) -> Name {
-        Self(self.0.split(STAGING).next().unwrap_or_default().into())
     }
 }
 

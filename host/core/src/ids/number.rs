@@ -122,6 +122,21 @@ number!(
     LayoutId, u32, "layout "
 );
 
+number!(
+    /// The number of changes that the catalog has had. Version 0 is the empty catalog.
+    CatalogVersion, u64, "catalog version "
+);
+
+impl CatalogVersion {
+    /// The version of a new cluster's catalog, which has no items.
+    pub const EMPTY: CatalogVersion = CatalogVersion(0);
+
+    /// Returns the version after one more change.
+    pub const fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
+}
+
 impl LayoutId {
     /// The layout of a new cluster, and the only layout of the system group.
     pub const FIRST: LayoutId = LayoutId(0);

@@ -28,8 +28,11 @@ pub(crate) const USAGE: u8 = 0x41;
 /// The byte after the prefix in a record of a reshard's progress.
 pub(crate) const RESHARD: u8 = 0x42;
 
+/// The byte after the prefix in the list of a shard's components that no alias refers to.
+pub(crate) const HELD_COMPONENTS: u8 = 0x43;
+
 /// The byte after the prefix is less than this in every stored key.
-const END: u8 = 0x43;
+const END: u8 = 0x44;
 
 /// The number of bytes that an index entry adds to its record's key.
 const INDEX_BYTES: usize = 1 + size_of::<u64>();
@@ -45,6 +48,7 @@ pub enum Kind {
     Timer = 1,
     Idempotency = 2,
     Job = 3,
+    Catalog = 4,
 }
 
 /// Returns true for a key in the reserved part of the key space.
@@ -73,7 +77,7 @@ impl Key {
     /// Returns the kind and body of a key built by [`Key::internal`].
     pub fn internal_parts(&self) -> Option<(Kind, &[u8])> {
         let (kind, rest) = self.as_bytes().strip_prefix(INTERNAL_PREFIX)?.split_first()?;
-        let kinds = [Kind::Timer, Kind::Idempotency, Kind::Job];
+        let kinds = [Kind::Timer, Kind::Idempotency, Kind::Job, Kind::Catalog];
         let kind = kinds.into_iter().find(|it| *it as u8 == *kind)?;
         Some((kind, rest.split_last_chunk::<8>()?.0))
     }

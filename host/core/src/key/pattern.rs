@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use snafu::{ResultExt, Snafu, ensure};
 
 use crate::error_text::debug_is_text;
-use crate::key::{EscapeError, Key, KeyRange, escape, unescape};
+use crate::key::{EscapeError, Key, KeyRange, TABLE_PREFIX, escape, unescape};
 use crate::limits::KEY_BYTES_MAX;
 
 /// An exact or prefix match on keys or names.
@@ -57,6 +57,11 @@ impl Pattern {
         Pattern { begin: Bytes::copy_from_slice(name.as_bytes()), is_prefix: false }
     }
 
+    /// Returns the pattern that matches all keys of a table.
+    pub fn of_table(table: &str) -> Pattern {
+        Pattern { begin: format!("{TABLE_PREFIX}{table}/").into(), is_prefix: true }
+    }
+
     /// Returns the narrowest pattern that matches every possible key in a range.
     pub fn around(range: &KeyRange) -> Pattern {
         let begin = |bytes| range.start.slice(..bytes);
@@ -89,6 +94,11 @@ impl Pattern {
     /// Returns the range of all keys with this pattern's prefix.
     pub fn prefix_range(&self) -> KeyRange {
         KeyRange::prefix(self.begin.clone()).without_internal()
+    }
+
+    /// Returns true if the pattern ends with `*`.
+    pub fn is_prefix(&self) -> bool {
+        self.is_prefix
     }
 
     /// Returns true if the pattern matches everything.

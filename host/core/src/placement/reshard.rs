@@ -16,9 +16,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{LayoutId, Revision, ShardId, Timestamp};
-use crate::key::{Key, KeyRange};
+use crate::key::Key;
 use crate::placement::router::ShardRouter;
-use crate::placement::table_keys::{is_shared_key, shared_key_on};
+use crate::placement::table_keys::{first_copy_on, is_shared_key};
 
 /// A shard layout and the point at which it took effect on all shards. A revision or a timestamp
 /// therefore identifies its layout, and tokens and backups do not need to name one.
@@ -130,22 +130,14 @@ impl LayoutChange {
         (from.abs_diff(to), from.max(to))
     }
 
-    /// Returns the copies to make of a key of `source`. Keys that every shard has, such as table
-    /// descriptors, do not move: new shards get those of shard 0.
+    /// Returns the copies to make of a key of `source`. Keys that every shard has do not move.
+    /// A new shard gets shard 0's copy of a replicated table, and descriptors from the catalog.
     pub fn copies(&self, source: ShardId, key: &[u8]) -> Vec<(ShardId, Key)> {
         if is_shared_key(key) {
             let targets = self.new_shards().filter(|_| source == ShardId::new(0));
-            return targets.filter_map(|it| Some((it, shared_key_on(key, it)?))).collect();
+            return targets.filter_map(|it| Some((it, first_copy_on(key, it)?))).collect();
         }
         let target = Some(self.to.shard(key)).filter(|target| *target != source);
         Vec::from_iter(target.and_then(|target| Some((target, Key::new(key).ok()?))))
-    }
-
-    /// Returns the shards to which `source` must send a setting that covers `range`.
-    pub fn range_targets(&self, source: ShardId, range: &KeyRange) -> Vec<ShardId> {
-        let before = self.from.range_shards(range);
-        let mut targets = self.to.range_shards(range);
-        targets.retain(|target| before.first() == Some(&source) && !before.contains(target));
-        targets
     }
 }

@@ -11,11 +11,8 @@ use bytes::Bytes;
 
 use super::router::ShardRouter;
 use crate::ids::ShardId;
-use crate::key::{Key, KeyError, KeyRange};
+use crate::key::{Key, KeyError, KeyRange, TABLE_PREFIX, split_table_key};
 use crate::limits::SHARDS_MAX;
-
-/// The prefix of the keys of all tables.
-pub const TABLE_PREFIX: &str = "@table/";
 
 const DESCRIPTOR: &str = "/schema/{";
 const COPY: &[u8] = b"/copy/{";
@@ -96,16 +93,11 @@ pub fn copy_on(key: &Key, shard: ShardId) -> Key {
     Key::new(bytes).expect("the length is unchanged")
 }
 
-/// Returns the counterpart on `shard` of a shared key of shard 0, or `None` for any other key.
-pub(super) fn shared_key_on(key: &[u8], shard: ShardId) -> Option<Key> {
-    let first = ShardId::new(0);
-    if let Some(tag) = copy_tag_position(key) {
-        let is_first = key[tag] == *copy_tag(first).as_bytes();
-        return is_first.then_some(copy_on(&Key::new(key).ok()?, shard));
-    }
-    let table = str::from_utf8(&split_table_key(key)?.0[TABLE_PREFIX.len()..]).ok()?;
-    let is_first = descriptor_key(table, first).ok()?.as_bytes() == key;
-    descriptor_key(table, shard).ok().filter(|_| is_first)
+/// Returns the counterpart on `shard` of a key in shard 0's copy of a replicated table, or `None`
+/// for any other key.
+pub(super) fn first_copy_on(key: &[u8], shard: ShardId) -> Option<Key> {
+    let is_first = key[copy_tag_position(key)?] == *copy_tag(ShardId::new(0)).as_bytes();
+    is_first.then_some(copy_on(&Key::new(key).ok()?, shard))
 }
 
 fn copy_tag_position(key: &[u8]) -> Option<Range<usize>> {
@@ -146,12 +138,6 @@ fn integer_order(tag: &[u8]) -> Option<Vec<u8>> {
         return Some(vec![b'a' + exponent]);
     }
     Some([b'Z' - exponent].into_iter().chain(digits.bytes().map(|it| b'9' - it + b'0')).collect())
-}
-
-/// Splits a key after the name of its table.
-fn split_table_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
-    let name = key.strip_prefix(TABLE_PREFIX.as_bytes())?.iter().position(|byte| *byte == b'/')?;
-    Some(key.split_at(TABLE_PREFIX.len() + name))
 }
 
 #[cfg(test)]

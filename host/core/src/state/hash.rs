@@ -18,6 +18,7 @@ use sha2::{Digest as _, Sha256};
 use crate::codec::encode;
 use crate::ids::{ComponentHash, LogIndex, hex};
 use crate::key::{KeyRange, is_internal};
+use crate::state::catalog::HeldComponents;
 use crate::state::resident::Resident;
 use crate::state::shard::Header;
 use crate::view::{HostError, Record, View};
@@ -82,7 +83,6 @@ enum Part {
     Upload = 14,
     ChangeLog = 15,
     Quota = 16,
-    CatalogChange = 17,
 }
 
 /// Hashes a state. Calls `continues` with the number of keys read so far, and returns `None` early
@@ -109,6 +109,7 @@ pub fn hash_state(
         parts.add(Part::Alias, &[name.as_str().as_bytes(), &encode(&**alias)]);
         components.extend(alias.components().copied());
     }
+    components.extend(HeldComponents::read(view)?.all());
     components.extend(resident.uploads.parts().copied());
     for component in components {
         parts.component(view, &component)?;
@@ -154,16 +155,8 @@ impl Parts {
     }
 
     fn resident(&mut self, resident: &Resident) {
-        let Resident {
-            sessions,
-            leases,
-            tombstones,
-            locks,
-            uploads,
-            change_log,
-            quotas,
-            catalog_log,
-        } = resident;
+        let Resident { sessions, leases, tombstones, locks, uploads, change_log, quotas } =
+            resident;
         for (image, outcomes) in sessions.all() {
             self.add(Part::Session, &[&encode(&image)]);
             for (sequence, outcome) in outcomes {
@@ -189,6 +182,5 @@ impl Parts {
         }
         self.add(Part::ChangeLog, &[&encode(change_log)]);
         quotas.iter().for_each(|quota| self.add(Part::Quota, &[&encode(quota)]));
-        catalog_log.rows().for_each(|row| self.add(Part::CatalogChange, &[&encode(&row)]));
     }
 }

@@ -15,13 +15,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{decode, encode};
-use crate::ids::{ComponentHash, Name, Owner, Revision, ShardId, Timestamp};
-use crate::key::{Key, KeyRange, Kind, Pattern};
+use crate::ids::{Caller, ComponentHash, Name, Owner, Revision, ShardId, Timestamp};
+use crate::key::{Key, KeyRange, Kind, Pattern, Value};
 use crate::limits::{JOB_FAILURE_REPORTED_MS, JOB_TABLES_MAX, NAME_BYTES_MAX};
-use crate::placement::{TABLE_PREFIX, shard_tag, tag_hash};
+use crate::placement::{shard_tag, tag_hash};
 use crate::state::internal::{Internal, usage_key};
 use crate::transaction::{Transact, WriteOp};
-use crate::view::{HostError, View};
+use crate::view::{AliasTarget, HostError, View};
 
 /// A schema change and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +31,13 @@ pub struct Job {
     pub spec: JobSpec,
     /// The principal whose share the job counts against.
     pub owner: Owner,
+    /// The client that submitted the job.
+    pub caller: Caller,
+    /// That client's principal, if it had one. The job commits only while it is authorized.
+    pub principal: Option<Name>,
+    /// The component that the job deploys, until it is active or the job is undone. Every shard
+    /// stores it, but no alias refers to it.
+    pub pending: Option<AliasTarget>,
     /// The number of changes to this record. It fences former leaders.
     pub revision: u64,
     pub phase: JobPhase,
@@ -61,7 +68,7 @@ pub struct JobSpec {
 /// The kind of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobTask {
-    /// Registers the tables of a [staged](Name::staging) component, and then activates it.
+    /// Registers the tables of a component, and then activates it.
     Deploy {
         alias: Name,
         component: ComponentHash,
@@ -72,13 +79,18 @@ pub enum JobTask {
     DropTable,
     /// Drops the index with this name.
     DropIndex(String),
+    /// Finishes the work of a job that quorum-loss recovery has lost.
+    CleanUp,
 }
 
 /// The harmful effects that the deployer has confirmed. By default, each prevents the deployment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allow {
-    /// Other aliases cannot use a migrated table until they are deployed again.
+    /// Other aliases cannot use a migrated table until they are deployed again. This implies
+    /// `signatures`.
     pub breaking: bool,
+    /// Functions are removed, or change their signatures.
+    pub signatures: bool,
     /// A migration discards the values of fields.
     pub data_loss: bool,
     /// Pending timers fail when they are due. They are kept, and can be retried.
@@ -109,12 +121,20 @@ pub enum JobFailure {
     Rejected(String),
 }
 
-/// One step of a job, on one shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A job's next state, and the changes of the catalog that commit with it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobStep {
-    /// The job's next state, with the revision that it replaces.
-    pub job: Option<Job>,
-    /// A transaction on the keys of tables, which commits together with the job.
+    /// The next state, with the revision that it replaces.
+    pub job: Job,
+    /// The next descriptors of the job's tables, as JSON. `None` removes a dropped table.
+    pub tables: Vec<(String, Option<Value>)>,
+    /// True if the step assigns the pending component to its alias.
+    pub activates: bool,
+}
+
+/// A job's transaction on the keys of a table, on one shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobWrite {
     pub transact: Transact,
     /// False for the steps that must succeed, such as those that free space.
     pub checks_quotas: bool,
@@ -128,13 +148,34 @@ pub struct JobStep {
 pub struct Payer {
     pub owner: Owner,
     /// True if the step does not wait for the budget, and may overdraw it. A job must always be
-    /// able to record its progress, and to end a pause of writes.
+    /// able to end a pause of writes.
     pub is_urgent: bool,
 }
 
 impl Job {
     /// The shard that stores all jobs. Its leader runs them.
     pub const SHARD: ShardId = ShardId::new(0);
+
+    /// Returns a job that has done nothing yet. It has no principal and no pending component.
+    pub fn new(id: u64, spec: JobSpec, owner: Owner, caller: Caller, now: Timestamp) -> Job {
+        Job {
+            id,
+            spec,
+            owner,
+            caller,
+            principal: None,
+            pending: None,
+            revision: 0,
+            phase: JobPhase::Planning,
+            failure: None,
+            error: None,
+            rows: 0,
+            deleted: 0,
+            cursor: None,
+            started: now,
+            updated: now,
+        }
+    }
 
     /// Returns the running jobs and the most recent others, oldest first.
     pub fn all(view: &dyn View) -> Result<Vec<Job>, HostError> {
@@ -162,6 +203,26 @@ impl Job {
                 && now.since(job.updated) < JOB_FAILURE_REPORTED_MS
                 && !all.iter().any(|later| later.id > job.id && later.spec.overlaps(&job.spec))
         })
+    }
+
+    /// Returns the job that keeps an alias, or the declarations of tables, from changing. A job
+    /// that only has to clean up does not.
+    pub fn blocking<'a>(
+        all: &'a [Job],
+        alias: Option<&Name>,
+        tables: &[String],
+    ) -> Option<&'a Job> {
+        all.iter().find(|job| job.phase < JobPhase::Cleaning && job.spec.concerns(alias, tables))
+    }
+
+    /// Returns the running job that keeps another job from starting.
+    pub fn overlapping<'a>(all: &'a [Job], spec: &JobSpec) -> Option<&'a Job> {
+        all.iter().find(|job| job.is_running() && job.spec.overlaps(spec))
+    }
+
+    /// True until the job is committed, canceled or has failed.
+    pub fn is_undecided(&self) -> bool {
+        self.phase < JobPhase::Switching && self.failure.is_none()
     }
 
     pub fn is_running(&self) -> bool {
@@ -196,8 +257,14 @@ impl Job {
         Key::internal(Kind::Job, &self.id.to_be_bytes(), tag_hash).expect("the body is short")
     }
 
+    /// Returns the key and the value of the job's record.
+    pub fn to_record(&self) -> (Key, Value) {
+        (self.key(), Internal::new(self.owner, None, encode(self)).to_value())
+    }
+
     pub(crate) fn to_write(&self) -> WriteOp {
-        WriteOp::set(self.key(), Internal::new(self.owner, None, encode(self)).to_value())
+        let (key, value) = self.to_record();
+        WriteOp::set(key, value)
     }
 }
 
@@ -207,16 +274,14 @@ impl JobSpec {
         if let JobTask::Deploy { alias, .. } = &self.task { Some(alias) } else { None }
     }
 
-    /// Returns the alias that holds the job's component.
-    pub fn staging(&self) -> Option<Name> {
-        let JobTask::Deploy { alias, component, .. } = &self.task else { return None };
-        Some(alias.staging(component.as_bytes()))
-    }
-
     /// Returns true if two jobs share a table or an alias, so that they cannot run together.
     pub fn overlaps(&self, other: &JobSpec) -> bool {
-        self.tables.iter().any(|table| other.tables.contains(table))
-            || self.alias().is_some_and(|alias| Some(alias) == other.alias())
+        self.concerns(other.alias(), &other.tables)
+    }
+
+    fn concerns(&self, alias: Option<&Name>, tables: &[String]) -> bool {
+        self.tables.iter().any(|table| tables.contains(table))
+            || alias.is_some_and(|alias| Some(alias) == self.alias())
     }
 
     /// Returns the keys that the job reads and writes.
@@ -224,25 +289,25 @@ impl JobSpec {
         if !self.is_valid() {
             return vec![Pattern::all()];
         }
-        let keys = |table| Pattern::of_name(&format!("{TABLE_PREFIX}{table}/")).to_prefix();
-        self.tables.iter().map(keys).collect()
+        self.tables.iter().map(|table| Pattern::of_table(table)).collect()
     }
 
     /// Returns true if the names are sorted identifiers within the limits.
     pub fn is_valid(&self) -> bool {
-        let is_name = |name: &String| {
-            name.len() <= NAME_BYTES_MAX
-                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-        };
         (1..=JOB_TABLES_MAX).contains(&self.tables.len())
-            && self.tables.iter().all(is_name)
+            && self.tables.iter().all(|table| is_identifier(table))
             && self.tables.is_sorted_by(|a, b| a < b)
             && match &self.task {
-                JobTask::Deploy { alias, .. } => !alias.is_staging(),
-                JobTask::DropTable => true,
-                JobTask::DropIndex(index) => is_name(index),
+                JobTask::Deploy { .. } | JobTask::DropTable | JobTask::CleanUp => true,
+                JobTask::DropIndex(index) => is_identifier(index),
             }
     }
+}
+
+/// Returns true if `name` may name a table or an index.
+pub fn is_identifier(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
 impl fmt::Display for JobSpec {
@@ -250,6 +315,7 @@ impl fmt::Display for JobSpec {
         let tables = self.tables.join(", ");
         match &self.task {
             JobTask::Deploy { alias, .. } => write!(f, "deploy {alias} with table {tables}"),
+            JobTask::CleanUp => write!(f, "clean up table {tables}"),
             JobTask::DropTable => write!(f, "drop table {tables}"),
             JobTask::DropIndex(index) => write!(f, "drop index {index} of {tables}"),
         }

@@ -12,6 +12,7 @@ use crate::change::ChangeSet;
 use crate::ids::{ComponentHash, LeaseId, Name, Revision};
 use crate::key::{Key, KeyRange};
 use crate::placement::ShardRouter;
+use crate::state::catalog::HeldComponents;
 use crate::state::resident::Resident;
 use crate::state::shard::{Header, State};
 use crate::view::{Alias, Components, HostError, Record, View};
@@ -67,8 +68,11 @@ impl Model {
                 assert!(self.components.contains_key(component), "alias {name} is dangling");
             }
         }
+        let held = HeldComponents::read(self).expect("a model can always be read");
+        let held: BTreeSet<_> = held.all().collect();
         for hash in self.components.keys().filter(|hash| !parts.contains(hash)) {
-            assert!(self.aliases.values().any(|alias| alias.mentions(hash)), "{hash} has no alias");
+            let has_alias = self.aliases.values().any(|alias| alias.mentions(hash));
+            assert!(has_alias || held.contains(hash), "nothing refers to {hash}");
         }
     }
 }

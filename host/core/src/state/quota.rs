@@ -7,7 +7,8 @@
 //!
 //! A prefix that contains a complete tag maps to one shard, which gets the full limit. The limit
 //! for any other prefix is split evenly among all shards, because shards do not know each other's
-//! usage. Quotas are held in memory; [`Quotas::take_changes`] returns the changes to persist.
+//! usage. Every shard has all quotas of the catalog, so none has to move in a reshard. They are held
+//! in memory; [`Quotas::take_changes`] returns the changes to persist.
 //!
 //! During a reshard, a quota also counts the keys that the shard will own ([`NextUsage`]), so that
 //! it is enforced without interruption.
@@ -23,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::ShardId;
 use crate::key::{Key, KeyRange, Pattern, Value};
-use crate::limits::{QUOTA_COUNT_BYTES_MAX, QUOTA_COUNT_KEYS_MAX, QUOTAS_MAX};
+use crate::limits::{QUOTA_COUNT_BYTES_MAX, QUOTA_COUNT_KEYS_MAX};
 use crate::placement::{ShardRouter, TABLE_PREFIX, row_tag, rows_with_tag};
 use crate::state::reshard::Ownership;
 use crate::view::{Components, HostError, Record, View};
@@ -64,8 +65,6 @@ pub struct NextUsage {
     keys: Ownership,
     used: Amount,
     cursor: Option<Bytes>,
-    /// The attempt in which the quota's sealed source last sent it.
-    sealed_by: Option<u32>,
 }
 
 /// A view whose scans include hidden records.
@@ -92,7 +91,7 @@ impl View for Stored<'_> {
 
 impl NextUsage {
     fn new(keys: Ownership) -> Self {
-        Self { keys, used: Amount::default(), cursor: Some(Bytes::new()), sealed_by: None }
+        Self { keys, used: Amount::default(), cursor: Some(Bytes::new()) }
     }
 }
 
@@ -133,10 +132,16 @@ impl Amount {
 }
 
 impl Quota {
-    /// Creates a quota that has counted no keys. `next` is set during a reshard.
-    pub fn new(prefix: &Pattern, limit: QuotaLimit, next: Option<Ownership>) -> Self {
-        let next = next.filter(|it| it.overlaps(&prefix.prefix_range())).map(NextUsage::new);
-        let cursor = Some(Bytes::new());
+    /// Creates a quota that has counted none of the keys `own`. `next` is set during a reshard.
+    pub fn new(
+        prefix: &Pattern,
+        limit: QuotaLimit,
+        own: Ownership,
+        next: Option<Ownership>,
+    ) -> Self {
+        let range = prefix.prefix_range();
+        let next = next.filter(|keys| keys.overlaps(&range)).map(NextUsage::new);
+        let cursor = own.overlaps(&range).then(Bytes::new);
         Self { prefix: prefix.to_prefix(), limit, used: Amount::default(), cursor, next }
     }
 
@@ -286,11 +291,6 @@ impl Quotas {
         self.get(self.uncounted.first()?)
     }
 
-    /// Returns true if another quota can be added.
-    pub(crate) fn has_capacity(&self) -> bool {
-        self.by_prefix.len() < QUOTAS_MAX
-    }
-
     /// Adds or replaces the quota for a prefix.
     pub(crate) fn set(&mut self, quota: Quota) {
         self.changed.insert(Bytes::copy_from_slice(quota.prefix.begin()));
@@ -341,23 +341,9 @@ impl Quotas {
     /// Starts counting the keys that the shard will own after a reshard.
     pub(crate) fn begin_next_layout(&mut self, keys: Ownership) {
         for quota in Vec::from_iter(self.iter().cloned()) {
-            let next = Quota::new(&quota.prefix, quota.limit, Some(keys)).next;
+            let next = keys.overlaps(&quota.prefix.prefix_range()).then(|| NextUsage::new(keys));
             self.set(Quota { next, ..quota });
         }
-    }
-
-    /// Adds or updates a quota that will apply to this shard after a reshard.
-    pub(crate) fn import(
-        &mut self,
-        prefix: &Pattern,
-        limit: QuotaLimit,
-        keys: Ownership,
-        sealed_by: Option<u32>,
-    ) {
-        let new = || Quota { cursor: None, ..Quota::new(prefix, limit, Some(keys)) };
-        let mut quota = Quota { limit, ..self.get(prefix.begin()).cloned().unwrap_or_else(new) };
-        quota.next.iter_mut().for_each(|next| next.sealed_by = sealed_by);
-        self.set(quota);
     }
 
     /// Returns the first quota whose usage under the next layout is still being computed.
@@ -365,18 +351,22 @@ impl Quotas {
         self.iter().find(|quota| quota.next.as_ref().is_some_and(|next| next.cursor.is_some()))
     }
 
-    /// Adopts the next layout if attempt `switched` has succeeded, and otherwise keeps the layout
-    /// `before`. Removes the quotas that do not apply to the shard.
-    pub(crate) fn end_reshard(&mut self, before: Ownership, switched: Option<u32>) {
+    /// Adopts the usage under the next layout.
+    pub(crate) fn switch_layout(&mut self) {
         for mut quota in Vec::from_iter(self.iter().cloned()) {
-            let was_here = before.overlaps(&quota.prefix.prefix_range());
-            match (switched, quota.next.take()) {
-                (None, _) if was_here => self.set(quota),
-                (Some(_), Some(next)) if was_here || next.sealed_by == switched => {
-                    self.set(Quota { used: next.used, cursor: next.cursor, ..quota });
-                }
-                _ => self.remove(quota.prefix.begin()),
-            }
+            (quota.used, quota.cursor) = match quota.next.take() {
+                Some(next) => (next.used, next.cursor),
+                // The quota's tag is on another shard.
+                None => (Amount::default(), None),
+            };
+            self.set(quota);
+        }
+    }
+
+    /// Discards the usage under the next layout.
+    pub(crate) fn cancel_next_layout(&mut self) {
+        for quota in Vec::from_iter(self.iter().cloned()) {
+            self.set(Quota { next: None, ..quota });
         }
     }
 

@@ -6,7 +6,6 @@
 use bytes::Bytes;
 
 use crate::ids::{Revision, Timestamp};
-use crate::state::catalog_log::{CatalogChange, CatalogLog};
 use crate::state::change_log::ChangeLog;
 use crate::state::lease::{LeaseChanges, Leases};
 use crate::state::quota::{Quota, Quotas};
@@ -32,8 +31,6 @@ pub struct Resident {
     pub change_log: ChangeLog,
     /// Per-prefix storage limits.
     pub quotas: Quotas,
-    /// Recent changes to aliases, quotas and retention settings.
-    pub catalog_log: CatalogLog,
 }
 
 /// The pending changes to all in-memory parts, to be persisted with the batch.
@@ -49,7 +46,6 @@ pub struct ResidentChanges {
     /// The change log's metadata, or `None` if it has not changed.
     pub change_log: Option<ChangeLog>,
     pub quotas: Vec<(Bytes, Option<Quota>)>,
-    pub catalog_log: Vec<(u64, Option<CatalogChange>)>,
 }
 
 impl Resident {
@@ -64,7 +60,6 @@ impl Resident {
             uploads: self.uploads.take_changes(),
             change_log: self.change_log.take_change(),
             quotas: self.quotas.take_changes(),
-            catalog_log: self.catalog_log.take_changes(),
         }
     }
 

@@ -11,10 +11,12 @@ use serde::{Deserialize, Serialize};
 use crate::bug::{Bug, is_injected};
 use crate::change::{Change, ChangeSet};
 use crate::digest::Digest;
-use crate::ids::{ComponentHash, LeaseId, Name, ProfileId, Revision, SessionId, Timestamp};
+use crate::ids::{
+    CatalogVersion, ComponentHash, LeaseId, Name, ProfileId, Revision, SessionId, ShardId,
+    Timestamp,
+};
 use crate::key::Key;
 use crate::placement::ShardRouter;
-use crate::state::catalog_log::{CatalogChange, CatalogItem};
 use crate::state::reshard::{Ownership, ReshardStage, Resharding};
 use crate::state::resident::Resident;
 use crate::view::{Alias, Components, HostError, Record, View};
@@ -43,8 +45,10 @@ pub struct Header {
     pub prepared: u64,
     /// The profile of the shard's functions.
     pub profile: ProfileId,
-    /// The number of large components.
-    pub large_components: u64,
+    /// The latest version of the catalog that the shard has installed.
+    pub catalog: CatalogVersion,
+    /// True if the shard has only the settings of that version, because it was outside the layout.
+    pub has_only_settings: bool,
     /// True if no timer fires until [`crate::entry::Command::Unpause`].
     pub timers_paused: bool,
     /// The shard layout, which determines the keys that this shard owns.
@@ -62,6 +66,21 @@ impl Header {
         let Resharding { shard, stage, .. } = self.reshard;
         let hides = stage != ReshardStage::Idle && !is_injected(Bug::ShowHidden);
         hides.then_some(Ownership { router: self.router, shard })
+    }
+
+    /// True if `shard` is in the layout, or in the one that a reshard is preparing. Such a shard
+    /// needs the whole catalog. Any other shard needs only the settings.
+    pub fn needs_whole_catalog(&self, shard: ShardId) -> bool {
+        self.router.has(shard) || (self.reshard.is_undecided() && self.reshard.to.has(shard))
+    }
+
+    /// Returns the version of the catalog of which `shard` has all that it needs.
+    pub fn installed_catalog(&self, shard: ShardId) -> CatalogVersion {
+        if self.has_only_settings && self.needs_whole_catalog(shard) {
+            CatalogVersion::EMPTY
+        } else {
+            self.catalog
+        }
     }
 
     /// Returns the attempt at resharding that has sealed the shard, if any.
@@ -107,13 +126,6 @@ pub trait State: View + Components {
     /// Returns an empty list for the next change set. It may reuse an earlier set's allocation.
     fn change_buffer(&mut self) -> Vec<Change> {
         Vec::new()
-    }
-
-    /// Records in the catalog log that the current entry changed an item; `before` is the item's
-    /// previous state.
-    fn log_catalog(&mut self, before: CatalogItem) {
-        let time = self.header().clock;
-        self.resident_mut().catalog_log.append(CatalogChange { time, before });
     }
 
     fn header(&self) -> Header;

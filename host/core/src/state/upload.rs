@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! UploadPart at 0, at 1 MiB, ...   each part is stored as a component row under its own hash
-//! FinishUpload                     the parts become one component, and an alias points to it
+//! ChangeCatalog, StoreComponent    the parts become one component
 //! idle for 15 minutes              the upload expires and its parts are removed
 //! ```
 //!

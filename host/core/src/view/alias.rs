@@ -2,7 +2,7 @@
 //!
 //! An alias keeps a history of its previous components and may route a share of calls to a canary.
 //! Guarantees that all keys with the same tag use the same component. Out of scope: updating
-//! aliases (`apply/components.rs`).
+//! aliases (`apply/aliases.rs`).
 
 use serde::{Deserialize, Serialize};
 
@@ -76,6 +76,12 @@ impl Alias {
     /// Returns the previous, current and canary targets.
     pub fn targets(&self) -> impl Iterator<Item = &AliasTarget> {
         self.history.iter().chain(self.canary.iter().map(|canary| &canary.target))
+    }
+
+    /// Returns the components that receive calls: the current one, and that of the canary.
+    pub fn active(&self) -> impl Iterator<Item = ComponentHash> {
+        let canary = self.canary.as_ref().map(|canary| canary.target.component);
+        [self.current().component].into_iter().chain(canary)
     }
 
     /// Returns the components of [`Self::targets`], possibly with duplicates.

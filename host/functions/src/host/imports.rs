@@ -3,6 +3,7 @@
 //! Guarantees that fuel is charged before work is done: a base cost per call plus a cost per byte
 //! transferred. Keep in sync with `wit/aspen.wit`, which defines each function.
 
+use aspen_core::access::is_global_entry;
 use aspen_core::function::GuestFault;
 use aspen_core::ids::{ComponentRef, Timestamp};
 use aspen_core::key::{Key, KeyRange, Value};
@@ -120,6 +121,10 @@ fn charge(ctx: &mut Ctx<'_>, fuel: u64, bytes: usize) -> wasmtime::Result<()> {
 /// it.
 fn key(ctx: &mut Ctx<'_>, key: &WasmList<u8>) -> wasmtime::Result<Key> {
     charge(ctx, HOST_CALL_FUEL, key.len())?;
+    // A key scope of one tag lets the host maintain these entries, which describe all tags.
+    if is_global_entry(key.as_le_slice(&*ctx)) {
+        return Err(CallStop::from(GuestFault::TableKey).into());
+    }
     Ok(ctx.data().key(key.as_le_slice(&*ctx))?)
 }
 

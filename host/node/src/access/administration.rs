@@ -6,7 +6,7 @@
 
 use aspen_core::access::AuditKind;
 use aspen_core::codec::decode;
-use aspen_core::entry::Outcome;
+use aspen_core::entry::{CatalogChange, Deployment, Outcome};
 use aspen_core::ids::ShardId;
 use aspen_core::placement::PlacementChange;
 use aspen_core::refusal::Refusal;
@@ -46,15 +46,13 @@ pub async fn before(
     check_version(node, protocol, request).await?;
     // Check leadership first, so that a node that redirects the request does not audit it.
     match request {
-        Request::Write { shard, command, .. } => {
+        Request::Write { shard, .. } => drop(local_leader(node, *shard)?),
+        Request::ChangeCatalog { shard, change, .. } => {
             local_leader(node, *shard)?;
-            // The signature was checked when the component was staged. A job that has switched
-            // its tables must be able to finish, even if the publisher has been removed since.
-            if sender.client.is_some() || !command.activates_staged() {
-                check_signature(access, command).await?;
+            if let CatalogChange::Deploy(Deployment { alias, component, .. }) = &**change {
+                check_signature(access, alias, *component).await?;
             }
         }
-        Request::SwitchProfile { shard, .. } => drop(local_leader(node, *shard)?),
         _ if let Some(change) = placement_change(request) => {
             local_leader(node, ShardId::SYSTEM)?;
             if let Some(by) = sender.invited() {
@@ -82,8 +80,8 @@ pub async fn after(
             error.to_string()
         }
         Ok(Response::Outcome(outcome)) => match decode(outcome) {
-            // This refusal is not audited: every shard normally returns it when a multipart upload
-            // starts.
+            // This refusal is not audited: it is how a client learns that it must upload the parts
+            // of a large component.
             Ok(Outcome::Refused(Refusal::ComponentUnknown)) => return,
             Ok(Outcome::Refused(refusal)) if !refusal.is_transient() => refusal.to_string(),
             _ => return,

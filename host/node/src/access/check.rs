@@ -6,18 +6,21 @@
 //! (`list_cache.rs`). Requests about the node itself need no quorum, so that operators can diagnose
 //! failures.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aspen_core::access::AccessList;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;
 use aspen_core::function::{Call, CallScope};
-use aspen_core::ids::{CallerPrincipal, ShardId, Timestamp};
+use aspen_core::ids::{Caller, CallerPrincipal, Name, ShardId, Timestamp};
 use aspen_net::PeerId;
 use aspen_protocol::{ErrorReply, Request};
 use tokio::time::{Instant, timeout};
 
 use crate::access::control::AccessControl;
+use crate::access::grants::peer;
 use crate::access::list_cache::{reload_list, write_marker};
 use crate::access::usage::KnownClient;
 use crate::limits::{ACCESS_AGE_MAX, REQUEST_ROUND_TRIPS};
@@ -101,7 +104,7 @@ async fn renew(access: &AccessControl) -> Result<(), ErrorReply> {
 
 /// Sets the scope of the call in a request, if the request has one.
 ///
-/// Guarantees that the scope is derived from this node's access list and settings, regardless of
+/// Guarantees that the scope of an alias is derived from this node's access list, regardless of
 /// what the client sent. A timer's scope is recomputed for each run.
 pub fn stamp(access: &AccessControl, principal: Option<&CallerPrincipal>, request: &mut Request) {
     let call: &mut Call = match request {
@@ -116,16 +119,58 @@ pub fn stamp(access: &AccessControl, principal: Option<&CallerPrincipal>, reques
     call.scope = scope_of(access, principal, call);
 }
 
-/// Returns a call's scope under the current access list, preserving the call's `cross_shard`.
+/// Returns a call's scope under the current access list.
 pub fn scope_of(
     access: &AccessControl,
     principal: Option<&CallerPrincipal>,
     call: &Call,
 ) -> CallScope {
-    let keys = access.grants.read(|list| list.key_scope(call.component.name()?));
-    CallScope {
-        keys,
-        principal: principal.cloned().map(Box::new),
-        cross_shard: call.scope.cross_shard,
+    let principal = principal.cloned().map(Box::new);
+    let cross_shard = call.scope.cross_shard;
+    match call.component.name() {
+        Some(alias) => {
+            let keys = access.grants.read(|list| list.key_scope(alias));
+            CallScope { keys, principal, cross_shard, fuel_limit: None }
+        }
+        // Only an administrator or a node calls by hash. A job does so to run a migration function
+        // with the key scope and the fuel limit of its alias.
+        None => CallScope { principal, ..call.scope.clone() },
     }
+}
+
+/// The client on whose behalf a timer or a job runs, as the access list has it now.
+pub enum Author {
+    /// The client is not a principal, because it used a member's ticket or the cluster has no access
+    /// list.
+    Unrestricted,
+    /// A revocation waits until this reference is dropped.
+    Principal(Arc<KnownClient>),
+    /// The principal has expired or been removed, or the member has left.
+    Revoked,
+}
+
+/// Looks up the client with key `caller`, which had this principal when it made its request.
+pub fn author(access: &AccessControl, principal: Option<&Name>, caller: Caller) -> Author {
+    let Some(principal) = principal.cloned().or_else(|| initial_name(access, caller)) else {
+        return match access.node.membership().operated_by(peer(caller)) {
+            Some((_, false)) => Author::Revoked,
+            Some((_, true)) | None => Author::Unrestricted,
+        };
+    };
+    match access.grants.find_named(&principal) {
+        Some(client) if check_not_expired(&access.node, &client).is_ok() => {
+            Author::Principal(client)
+        }
+        _ => Author::Revoked,
+    }
+}
+
+/// For a client that existed before the access list was created, returns the name that it was
+/// assigned in the list.
+fn initial_name(access: &AccessControl, key: Caller) -> Option<Name> {
+    if access.grants.epoch() == 0 {
+        return None;
+    }
+    let keys = access.node.opener().identity.clients.iter().map(|key| Caller::new(*key.as_bytes()));
+    AccessList::bootstrap(keys.collect::<BTreeSet<_>>()).find(key).cloned()
 }

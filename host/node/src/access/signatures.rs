@@ -6,7 +6,6 @@
 //! components already assigned to the alias, which continue to run.
 
 use aspen_core::access::{Permission, Signature};
-use aspen_core::entry::{Command, Upload};
 use aspen_core::ids::{ComponentHash, Name, Timestamp};
 use aspen_core::key::Pattern;
 use aspen_core::limits::SIGNATURES_MAX;
@@ -23,7 +22,7 @@ pub async fn add_signature(
     access: &AccessControl,
     request: AddSignature,
 ) -> Result<(), ErrorReply> {
-    let name = &request.name.base();
+    let name = &request.name;
     let signature = &*request.signature;
     let Signature { component, publisher, bytes } = signature;
     let message = Signature::message(name, *component);
@@ -44,19 +43,12 @@ pub async fn add_signature(
     Ok(())
 }
 
-/// Fails if a command assigns a component to an alias without the required signature.
-pub async fn check_signature(access: &AccessControl, command: &Command) -> Result<(), ErrorReply> {
-    let (name, component) = match command {
-        // The match guard avoids hashing the component if no signature is required.
-        Command::Upload(Upload { name, bytes }) if requires_signature(access, name) => {
-            (name, ComponentHash::of(bytes))
-        }
-        Command::FinishUpload { name, component }
-        | Command::Point { name, component, .. }
-        | Command::Canary { name, canary: Some((component, _)), .. } => (name, *component),
-        _ => return Ok(()),
-    };
-    let name = &name.base();
+/// Fails if an alias requires a signature that a component lacks.
+pub async fn check_signature(
+    access: &AccessControl,
+    name: &Name,
+    component: ComponentHash,
+) -> Result<(), ErrorReply> {
     if !requires_signature(access, name) {
         return Ok(());
     }

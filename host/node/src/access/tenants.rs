@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use aspen_core::access::{Grant, Ledger, Permission, Tenant};
 use aspen_core::entry::Command;
-use aspen_core::ids::{Caller, LayoutId, Owner, RequestId, ShardId};
+use aspen_core::ids::{Caller, LayoutId, Name, Owner, RequestId, ShardId};
 use aspen_core::key::Kind;
-use aspen_core::state::{Internal, Quota, Resident, TimerQueue};
+use aspen_core::state::{Internal, Job, Ownership, Quota, Resident, TimerQueue};
 use aspen_core::transaction::Claim;
 use aspen_core::two_phase::Requester;
 use aspen_core::view::View;
 use aspen_net::Origin;
 use aspen_protocol::{ErrorReply, Holdings};
+use bytes::Bytes;
 use tokio::sync::MutexGuard;
 
 use crate::access::usage::KnownClient;
@@ -47,6 +48,9 @@ pub async fn holdings(
         }
         for (_, alias) in view.components().aliases()? {
             all.entry(alias.current().owner()).or_default().names += 1;
+        }
+        for job in Job::all(view)?.iter().filter(|job| job.is_running()) {
+            all.entry(job.owner).or_default().jobs += 1;
         }
         Ok(all.into_iter().collect())
     };
@@ -83,6 +87,11 @@ impl<'a> Sender<'a> {
         Some(if command.needs_key_permissions() { self.grant.tenant(owner) } else { owner.into() })
     }
 
+    /// Returns the name of the client's principal, if it has one.
+    pub fn principal(&self) -> Option<Name> {
+        Some(self.client?.principal.get()?.name.clone())
+    }
+
     pub fn requester(&self, request: RequestId) -> Requester {
         let claim = self.claim.as_deref().cloned().map(Box::new);
         Requester { caller: self.caller(), request: Some(request), claim }
@@ -108,12 +117,16 @@ impl<'a> Sender<'a> {
 /// Returns the quotas of a shard.
 pub async fn quotas(node: &LocalNode, shard: ShardId) -> Result<Vec<Quota>, ErrorReply> {
     let replica = synced_leader(node, shard).await?;
-    let all = replica.reader.inspect(|_, resident, header| {
-        // A reshard's target already has the quotas of the keys that it will own.
-        let applies = |it: &&Quota| {
-            header.ownership().is_none_or(|own| own.overlaps(&it.prefix.prefix_range()))
-        };
-        Ok(resident.quotas.iter().filter(applies).cloned().collect())
+    let all = replica.reader.inspect(move |_, resident, header| {
+        // Every shard has all quotas, including those on the tags of other shards.
+        let own = Ownership { router: header.router, shard };
+        let mut quotas = vec![];
+        for quota in resident.quotas.iter().filter(|it| own.overlaps(&it.prefix.prefix_range())) {
+            // A cursor is a key, which the client may not be allowed to see.
+            let cursor = quota.cursor.as_ref().map(|_| Bytes::new());
+            quotas.push(Quota { cursor, next: None, ..quota.clone() });
+        }
+        Ok(quotas)
     });
     all.await.map_err(failed)
 }

@@ -4,7 +4,7 @@
 //! leader                                        each other replica
 //!   validates, compiles in a subprocess
 //!   already compiled? ------------------------>   yes: done
-//!   sends bytes, or multipart uploader's id -->   validates, compiles in a subprocess
+//!   sends bytes, or says where they are ------>   validates, compiles in a subprocess
 //!   proposes the entry  <----------------------   success, or the error
 //! ```
 //!
@@ -20,26 +20,30 @@ use aspen_core::ids::{Caller, ComponentHash, NodeId};
 use aspen_core::panic::contain;
 use aspen_core::state::Resident;
 use aspen_core::view::{HostError, View};
-use aspen_protocol::{Consistency, ErrorReply};
+use aspen_protocol::ErrorReply;
 use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{COMPILE_AHEAD_WAIT, PARTS_POLL, PARTS_WAIT};
 use crate::peer::{CompileReply, ComponentSource, PeerReplica};
-use crate::replica::{Replica, failed};
+use crate::replica::Replica;
 use crate::replication::LocalNode;
 
-/// Compiles a component locally, then on the shard's other replicas.
+/// Compiles a component on the shard's leader, and then on its other replicas. Does nothing on a
+/// replica that cannot find the component.
 pub async fn compile_everywhere(
     node: &LocalNode,
     replica: &Replica,
-    bytes: Bytes,
+    component: ComponentHash,
     source: ComponentSource,
 ) -> Result<(), ErrorReply> {
-    let component = ComponentHash::of(&bytes);
     let started = Instant::now();
-    check(node, bytes.clone()).await?;
+    if node.functions().is_compiled(&component) != Some(true)
+        && let Some(bytes) = find(replica, component, &source).await
+    {
+        check(node, bytes).await?;
+    }
     // Allow extra time, because the other machines may be busier.
     let wait = COMPILE_AHEAD_WAIT + started.elapsed();
     let ask = async |(member, (address, _)): (NodeId, (String, bool))| {
@@ -76,30 +80,6 @@ async fn compile_on(
     }
 }
 
-/// Compiles a multipart upload on all replicas. Returns false if parts are missing or invalid. In
-/// that case nothing may be proposed, because the remaining parts could arrive before the entry and
-/// bypass validation. An existing component has already been validated, possibly by an earlier
-/// attempt at this request.
-pub async fn check_staged(
-    node: &LocalNode,
-    replica: &Replica,
-    caller: Caller,
-    component: ComponentHash,
-) -> Result<bool, ErrorReply> {
-    // Wait until entries acknowledged by earlier leaders are applied.
-    replica.ready(Consistency::Linearizable).await?;
-    let staged = staged(replica, caller, component).await.map_err(failed)?;
-    let Some(bytes) = staged else {
-        let has = replica.reader.fetch(move |view, _| view.components().has_component(&component));
-        return has.await.map_err(failed);
-    };
-    if ComponentHash::of(&bytes) != component {
-        return Ok(false);
-    }
-    let parts = ComponentSource::Parts(caller);
-    compile_everywhere(node, replica, bytes, parts).await.map(|()| true)
-}
-
 /// Compiles a component locally at the leader's request.
 pub async fn compile(
     node: &LocalNode,
@@ -110,14 +90,7 @@ pub async fn compile(
     if node.functions().is_compiled(&component) == Some(true) {
         return CompileReply::Ready;
     }
-    let bytes = match source {
-        ComponentSource::Compiled => None,
-        ComponentSource::Bytes(bytes) => Some(bytes),
-        ComponentSource::Parts(caller) => parts(replica, caller, component).await,
-    };
-    let Some(bytes) = bytes.filter(|bytes| ComponentHash::of(bytes) == component) else {
-        return CompileReply::Missing;
-    };
+    let Some(bytes) = find(replica, component, &source).await else { return CompileReply::Missing };
     match check(node, bytes).await {
         Ok(()) => CompileReply::Ready,
         Err(ErrorReply::BadComponent { reason }) => CompileReply::Uncompilable { reason },
@@ -125,14 +98,26 @@ pub async fn compile(
     }
 }
 
-/// Returns the bytes of a multipart upload. Waits for the last part, because this replica may lag
+/// Returns the bytes of a component. Waits for them to be stored, because this replica may lag
 /// behind the leader.
-async fn parts(replica: &Replica, caller: Caller, component: ComponentHash) -> Option<Bytes> {
+async fn find(
+    replica: &Replica,
+    component: ComponentHash,
+    source: &ComponentSource,
+) -> Option<Bytes> {
     let until = Instant::now() + PARTS_WAIT;
     loop {
+        let found = match source {
+            ComponentSource::Compiled => return None,
+            ComponentSource::Bytes(bytes) => Ok(Some(bytes.clone())),
+            ComponentSource::Parts(caller) => staged(replica, *caller, component).await,
+            ComponentSource::Stored => {
+                replica.reader.fetch(move |view, _| view.components().component(&component)).await
+            }
+        };
         // A fault stops the replica and is reported in its status.
-        if let Some(bytes) = staged(replica, caller, component).await.ok()? {
-            return Some(bytes);
+        if let Some(bytes) = found.ok()? {
+            return (ComponentHash::of(&bytes) == component).then_some(bytes);
         }
         if Instant::now() >= until {
             return None;
@@ -142,7 +127,7 @@ async fn parts(replica: &Replica, caller: Caller, component: ComponentHash) -> O
 }
 
 /// Returns the bytes of a multipart upload, if it is complete.
-async fn staged(
+pub async fn staged(
     replica: &Replica,
     caller: Caller,
     component: ComponentHash,
@@ -163,7 +148,7 @@ async fn staged(
 ///
 /// Guarantees that compilation is canceled when nothing is waiting for it. The compiler process
 /// writes to the code cache, so each machine compiles a component only once.
-pub async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
+async fn check(node: &LocalNode, bytes: Bytes) -> Result<(), ErrorReply> {
     let functions = node.functions().clone();
     let waiting = Arc::new(());
     let is_awaited = Arc::downgrade(&waiting);

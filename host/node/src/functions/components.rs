@@ -1,20 +1,19 @@
-//! Handlers for component metadata, call logs, statistics and function profiles.
+//! Handlers for component metadata, call logs and statistics.
 //!
-//! Guarantees linearizable responses. Metadata is read from shard 0, because aliases and components
-//! are identical on all shards unless a client was interrupted while changing them.
+//! Guarantees linearizable responses. Metadata is read from shard 0, which always has the latest
+//! catalog installed.
 
 use std::sync::Arc;
 
-use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::{CallRecord, FunctionStatistics, Manifest};
-use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, NodeId, ShardId};
+use aspen_core::ids::{ComponentHash, ComponentRef, Name, ShardId};
 use aspen_core::limits::UPLOAD_PART_BYTES_MAX;
+use aspen_core::panic::contain;
 use aspen_core::view::{Alias, AliasTarget, HostError};
-use aspen_protocol::request::{CallLog, CallLogs, Component, Describe, SwitchProfile};
+use aspen_protocol::request::{CallLog, CallLogs, Component, Describe};
 use aspen_protocol::{ComponentInfo, ComponentPart, Consistency, ErrorReply};
 use aspen_store::Runtime;
-use futures::future::join_all;
+use bytes::Bytes;
 use openraft::AsyncRuntime;
 
 use crate::functions::manifest_cache::ManifestCache;
@@ -60,16 +59,23 @@ pub async fn component_part(
     Component { component, offset }: Component,
 ) -> Result<ComponentPart, ErrorReply> {
     let replica = catalog_replica(node).await?;
+    let part = read_part(&replica, component, offset).await.map_err(failed)?;
+    part.ok_or_else(|| ErrorReply::NotFound { what: format!("component {component}") })
+}
+
+/// Reads the part of a component that starts at byte `offset`, if the replica has the component.
+pub async fn read_part(
+    replica: &Replica,
+    component: ComponentHash,
+    offset: u64,
+) -> Result<Option<ComponentPart>, HostError> {
     let start = usize::try_from(offset).unwrap_or(usize::MAX);
     let read = replica.reader.fetch(move |view, _| {
         let range = start..start.saturating_add(UPLOAD_PART_BYTES_MAX);
         let bytes = view.components().component_part(&component, range)?;
         Ok(view.components().component_size(&component)?.zip(bytes))
     });
-    let Some((total, bytes)) = read.await.map_err(failed)? else {
-        return Err(ErrorReply::NotFound { what: format!("component {component}") });
-    };
-    Ok(ComponentPart { total: total as u64, bytes })
+    Ok(read.await?.map(|(total, bytes)| ComponentPart { total: total as u64, bytes }))
 }
 
 /// Returns the functions of a component.
@@ -92,64 +98,37 @@ pub async fn describe(
     let Some(hash) = found.await.map_err(failed)? else {
         return Err(ErrorReply::NotFound { what: format!("component {component}") });
     };
-    manifests.get(hash, load_manifest(node, &replica, hash)).await
+    manifest(node, manifests, &replica, hash).await
 }
 
-async fn load_manifest(
+/// Returns the functions of a component that a replica stores.
+pub async fn manifest(
     node: &LocalNode,
+    manifests: &ManifestCache,
     replica: &Replica,
-    hash: ComponentHash,
+    component: ComponentHash,
 ) -> Result<Manifest, ErrorReply> {
-    let read = replica.reader.fetch(move |view, _| view.components().component(&hash)).await;
-    // The alias may have another component by now, so the client must ask again.
-    let removed =
-        || ErrorReply::Unavailable { reason: "the component has just been removed".into() };
-    let bytes = read.map_err(failed)?.ok_or_else(removed)?;
-    let functions = node.functions().clone();
-    let checked = Runtime::spawn_blocking(move || functions.describe(&bytes)).await;
-    match checked {
-        Ok(Ok(manifest)) => Ok(manifest),
-        Ok(Err(error)) => Err(ErrorReply::BadComponent { reason: error.to_string() }),
-        Err(_) => Err(ErrorReply::Failed { reason: "the compiler crashed".into() }),
-    }
-}
-
-/// Switches `shard` to `profile`. Runs on the shard's leader.
-///
-/// Guarantees that the switch is proposed only after every member of the group confirms that it
-/// supports the profile. A node without that support, because it was downgraded or joined later,
-/// stops applying at that entry and reports an error (`core/apply`).
-pub async fn switch_profile(
-    node: &LocalNode,
-    SwitchProfile { shard, profile }: SwitchProfile,
-) -> Result<(), ErrorReply> {
-    let replica = synced_leader(node, shard).await?;
-    if replica.reader.status().header.profile == profile {
-        return Ok(());
-    }
-    let known = async |(member, (address, _)): (NodeId, (String, bool))| {
-        let profiles = if member == node.id() {
-            Some(node.functions().profiles())
-        } else {
-            replica.net.peer(&address).profiles().await
-        };
-        (member, profiles)
-    };
-    for (member, profiles) in join_all(replica.members().into_iter().map(known)).await {
-        let Some(profiles) = profiles else {
-            let reason = format!("cannot confirm that {member} supports {profile}: no response");
+    let load = async {
+        let read = replica.reader.fetch(move |view, _| view.components().component(&component));
+        // The alias may have another component by now, so the client must ask again.
+        let Some(bytes) = read.await.map_err(failed)? else {
+            let reason = "the component has just been removed".into();
             return Err(ErrorReply::Unavailable { reason });
         };
-        if !profiles.contains(&profile) {
-            let reason = format!("{member} cannot run {profile}; upgrade that node");
-            return Err(ErrorReply::Invalid { reason });
-        }
-    }
-    let switch = replica.encoded_entry(Caller::LOCAL, None, Command::SwitchProfile(profile));
-    let outcome = replica.propose(switch).await?;
-    match decode(&outcome) {
-        Ok(Outcome::ProfileSwitched { .. }) => Ok(()),
-        _ => Err(ErrorReply::OutcomeUnknown),
+        manifest_of(node, bytes).await
+    };
+    manifests.get(component, load).await
+}
+
+/// Validates a component, and returns its functions.
+pub async fn manifest_of(node: &LocalNode, bytes: Bytes) -> Result<Manifest, ErrorReply> {
+    let functions = node.functions().clone();
+    // The parsers may not have seen this input before.
+    let checked = Runtime::spawn_blocking(move || contain(|| functions.describe(&bytes))).await;
+    match checked {
+        Ok(Some(Ok(manifest))) => Ok(manifest),
+        Ok(Some(Err(error))) => Err(ErrorReply::BadComponent { reason: error.to_string() }),
+        Ok(None) | Err(_) => Err(ErrorReply::BadComponent { reason: "the parser crashed".into() }),
     }
 }
 

@@ -12,6 +12,7 @@ use aspen_protocol::{
 };
 
 use crate::access::{AccessControl, Sender, audit, budgets};
+use crate::catalog::{self, CatalogContext, Installer};
 use crate::cross_shard::Attempts;
 use crate::functions::{FunctionRunner, query_batch, query_historical};
 use crate::group_commit::{GroupCommit, call_cross_shard, transact_cross_shard};
@@ -30,7 +31,8 @@ pub struct Features {
     pub groups: Arc<GroupCommit>,
     pub attempts: Arc<Attempts>,
     pub live: Arc<LiveQueries>,
-    pub manifests: functions::ManifestCache,
+    pub catalog: Arc<CatalogContext>,
+    pub installer: Arc<Installer>,
     pub watch_lag: WatchLag,
     pub recorder: RequestRecorder,
     /// The slots for requests that other nodes forward to this one.
@@ -98,7 +100,8 @@ async fn dispatch_one(
     request: Incoming,
 ) -> Result<Response, ErrorReply> {
     use Incoming::*;
-    let Features { node, access, runner, groups, attempts, manifests, watch_lag, .. } = features;
+    let Features { node, access, runner, groups, attempts, watch_lag, .. } = features;
+    let manifests = &features.catalog.manifests;
     let from = sender.origin.id;
     Ok(match request {
         #[expect(clippy::unreachable, reason = "`dispatch` handles these")]
@@ -121,7 +124,6 @@ async fn dispatch_one(
             reply(Box::pin(reads::changes(node, watch_lag, sender.layout, it)).await?)
         }
         ChangeLog(it, reply) => reply(reads::change_log(node, it.shard).await?),
-        CatalogLog(it, reply) => reply(reads::catalog_log(node, it.shard, it.after).await?),
         Lease(it, reply) => reply(Box::pin(reads::lease(node, it.shard, it.lease)).await?),
         Leases(it, reply) => reply(Box::pin(reads::leases(node, it.shard, it.after)).await?),
         Query(it, reply) => reply(Box::pin(functions::query(runner, from, it)).await?),
@@ -138,7 +140,14 @@ async fn dispatch_one(
         Timers(it, reply) => reply(timers::list(node, it).await?),
         Jobs(it, reply) => reply(jobs::list(node, it.shard).await?),
         Resharding(it, reply) => reply(Box::pin(reshard::status(node, it)).await?),
-        SwitchProfile(it, reply) => reply(functions::switch_profile(node, it).await?),
+        ChangeCatalog(it, reply) => {
+            reply(Box::pin(catalog::submit(&features.catalog, sender, it)).await?)
+        }
+        AwaitCatalog(it, reply) => reply(Box::pin(catalog::await_catalog(node, it)).await?),
+        Tables(it, reply) => reply(Box::pin(catalog::tables(node, it)).await?),
+        StoredComponents(_, reply) => reply(Box::pin(catalog::stored_components(node)).await?),
+        // The version gate in `serve` has done all the work.
+        RaiseProtocol(_, reply) => reply(()),
         Place(it, reply) => reply(Box::pin(placement::place(node, sender.invited(), it)).await?),
         Join(it, reply) => reply(Box::pin(placement::join(node, sender.invited(), it)).await?),
         Verify(it, reply) => reply(Box::pin(start_verification(node, from, it.shard)).await?),

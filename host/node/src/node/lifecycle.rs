@@ -14,6 +14,7 @@ use aspen_core::entry::{Command, Outcome, RestoredPart};
 use aspen_core::ids::{Caller, Name, NodeId, Owner, ShardId};
 use aspen_core::limits::SHARDS_MAX;
 use aspen_core::placement::{Placement, ShardRouter};
+use aspen_core::state::CatalogUpdate;
 use aspen_functions::WasmFunctions;
 use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, SharedPool, Transport};
 use aspen_protocol::{
@@ -27,6 +28,7 @@ use snafu::ResultExt;
 use tokio::sync::{OnceCell, Semaphore};
 
 use crate::access::{AccessControl, audit};
+use crate::catalog::{self, CatalogContext, Installer};
 use crate::config::directory::Identity;
 use crate::config::{NodeConfig, Timing, raft_config};
 use crate::cross_shard::Attempts;
@@ -37,6 +39,7 @@ use crate::limits::HANDOVER_WAIT;
 use crate::monitoring::RequestRecorder;
 use crate::node::dispatch::Features;
 use crate::node::forward::serve_hop;
+use crate::node::local::connector;
 use crate::node::peers::{leader_server, refuse_non_member, serve_peer};
 use crate::node::serve::serve;
 use crate::peer::{MemberTransport, Membership, NetworkTiming, PlacementMap};
@@ -121,37 +124,39 @@ impl ShardedRaftNode {
             open_permits: Semaphore::new(CONCURRENT_OPENS_MAX).into(),
         };
         let attempts = Arc::new(Attempts::default());
-        let node = Arc::new(LocalNode::new(opener, leader_server(attempts.clone())));
+        let installer = Arc::new(Installer::default());
+        let node =
+            Arc::new(LocalNode::new(opener, leader_server(attempts.clone(), installer.clone())));
         let access = Arc::new(AccessControl::new(node.clone()));
         let runner = FunctionRunner::new(node.clone(), access.clone(), scheduler, attempts.clone());
         let runner = Arc::new(runner);
-        let features = Arc::new(Features {
+        let supervisor = Supervisor::current();
+        let features = Arc::new_cyclic(|features| Features {
+            catalog: Arc::new(CatalogContext {
+                node: node.clone(),
+                access: access.clone(),
+                manifests: Default::default(),
+                connect: connector(&node, features.clone(), supervisor.clone()),
+            }),
+            installer,
             groups: Arc::new(GroupCommit::new(runner.clone())),
             runner,
             node,
             access,
             attempts,
             live: Arc::default(),
-            manifests: Default::default(),
             watch_lag: WatchLag::default(),
             recorder: RequestRecorder::new(),
             forwarded: SharedPool::new(FORWARDED_REQUESTS_MAX),
             forwarded_polls: SharedPool::new(FORWARDED_REQUESTS_MAX),
             protocol: AtomicU32::new(PROTOCOL_VERSION),
         });
-        let node = Arc::new(ShardedRaftNode {
-            features,
-            own_client: OnceCell::new(),
-            supervisor: Supervisor::current(),
-        });
+        let node = Arc::new(ShardedRaftNode { features, own_client: OnceCell::new(), supervisor });
         if let Err(error) = open_replicas(&node.features).await {
             node.stop().await;
             return Err(error);
         }
         spawn_tasks(&node.features, &timing, heartbeat);
-        node.local()
-            .tasks()
-            .spawn(crate::jobs::run(Arc::downgrade(node.local()), node.connector()));
         tracing::info!(
             version = env!("CARGO_PKG_VERSION"),
             memory_bytes,
@@ -317,6 +322,26 @@ impl ShardedRaftNode {
         }
     }
 
+    /// Returns the catalog that [`Self::restore`] has loaded, as a complete update.
+    pub async fn restored_catalog(&self) -> Result<CatalogUpdate, ErrorReply> {
+        catalog::restored(&self.features.node).await
+    }
+
+    /// Restores a component that the restored catalog refers to.
+    pub async fn restore_component(
+        &self,
+        restored: &CatalogUpdate,
+        bytes: Bytes,
+    ) -> Result<(), ErrorReply> {
+        catalog::restore_component(&self.features.node, restored, bytes).await
+    }
+
+    /// Installs the restored catalog on every shard. An alias loses the components that have not
+    /// been restored.
+    pub async fn activate_catalog(&self) -> Result<(), ErrorReply> {
+        catalog::activate(&self.features.node).await
+    }
+
     pub(crate) fn local(&self) -> &Arc<LocalNode> {
         &self.features.node
     }
@@ -391,7 +416,7 @@ async fn open_replicas(Features { node, access, .. }: &Features) -> Result<(), N
 
 /// Spawns the tasks that run for the node's lifetime.
 fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
-    let Features { node, access, runner, groups, attempts, .. } = features;
+    let Features { node, access, runner, groups, attempts, catalog, installer, .. } = features;
     let tasks = node.tasks();
     let weak = || Arc::downgrade(node);
     tasks.spawn(placement::follow(weak()));
@@ -399,6 +424,9 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(access::replicate_budgets(weak(), access.grants.clone()));
     tasks.spawn(audit::flush_denials(Arc::downgrade(access), access.audit_queue.clone()));
     tasks.spawn(placement::reconcile(weak()));
+    tasks.spawn(installer.clone().poll(weak()));
+    tasks.spawn(installer.clone().run(weak()));
+    tasks.spawn(crate::jobs::run(Arc::downgrade(catalog)));
     tasks.spawn(crate::reshard::run(weak()));
     tasks.spawn(replication::send_heartbeats(weak(), heartbeat));
     tasks.spawn(replication::measure_round_trips(weak(), heartbeat));

@@ -19,35 +19,16 @@ use aspen_store::Supervisor;
 use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
 
+use crate::catalog::Connector;
 use crate::node::dispatch::Features;
 use crate::node::lifecycle::{ShardedRaftNode, handle};
+use crate::replication::LocalNode;
 
 impl ShardedRaftNode {
     /// Returns an in-process client for this node's cluster, creating it on first use. This node or
     /// another running node must have the placement map.
     pub async fn client(&self) -> Result<Client, Error> {
-        self.own_client.get_or_try_init(self.connector()).await.cloned()
-    }
-
-    /// Returns a function that creates in-process clients. It does not keep the node alive.
-    pub(super) fn connector(&self) -> impl Fn() -> BoxFuture<Result<Client, Error>> + use<> {
-        let node = Arc::downgrade(&self.features);
-        let supervisor = self.supervisor.clone();
-        let opener = self.local().opener();
-        let own = opener.identity.address;
-        let transport = opener.transport.clone();
-        move || {
-            let local = LocalTransport {
-                own,
-                node: node.clone(),
-                supervisor: supervisor.clone(),
-                transport: transport.clone(),
-                looks: AtomicU64::new(0),
-            };
-            // The client discovers peers from this node, and prefers it for requests that any node
-            // can serve.
-            Box::pin(Client::with_transport(Arc::new(local), vec![own], Options::default()))
-        }
+        self.own_client.get_or_try_init(&self.features.catalog.connect).await.cloned()
     }
 
     /// Serves an encoded client request with the node's own key.
@@ -57,6 +38,28 @@ impl ShardedRaftNode {
     pub async fn serve_locally(&self, body: Bytes) -> Result<Bytes, NetError> {
         serve_locally(self.features.clone(), self.supervisor.clone(), Purpose::Client, body).await
     }
+}
+
+/// Returns a function that creates in-process clients of the node that has these features.
+pub(super) fn connector(
+    node: &LocalNode,
+    features: Weak<Features>,
+    supervisor: Option<Supervisor>,
+) -> Connector {
+    let own = node.opener().identity.address;
+    let transport = node.opener().transport.clone();
+    Box::new(move || {
+        let local = LocalTransport {
+            own,
+            node: features.clone(),
+            supervisor: supervisor.clone(),
+            transport: transport.clone(),
+            looks: AtomicU64::new(0),
+        };
+        // The client discovers peers from this node, and prefers it for requests that any node can
+        // serve.
+        Box::pin(Client::with_transport(Arc::new(local), vec![own], Options::default()))
+    })
 }
 
 async fn serve_locally(

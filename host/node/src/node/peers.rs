@@ -16,6 +16,7 @@ use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 
+use crate::catalog::Installer;
 use crate::cross_shard::Attempts;
 use crate::node::dispatch::Features;
 use crate::peer::{Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage};
@@ -132,15 +133,16 @@ fn reply_or_stopped<T: Serialize, E: std::fmt::Display>(result: Result<T, E>) ->
 }
 
 /// Returns the handler for requests to a shard's leader. A follower redirects them.
-pub fn leader_server(attempts: Arc<Attempts>) -> LeaderServer {
+pub fn leader_server(attempts: Arc<Attempts>, installer: Arc<Installer>) -> LeaderServer {
     Box::new(move |node, shard, layout, request| {
-        Box::pin(serve_leader(node, attempts.clone(), shard, layout, request))
+        Box::pin(serve_leader(node, attempts.clone(), installer.clone(), shard, layout, request))
     })
 }
 
 async fn serve_leader(
     node: &LocalNode,
     attempts: Arc<Attempts>,
+    installer: Arc<Installer>,
     shard: ShardId,
     layout: LayoutId,
     request: LeaderRequest,
@@ -159,13 +161,14 @@ async fn serve_leader(
     if is_misrouted() {
         return LeaderReply::Unavailable;
     }
-    let reply = dispatch_leader(node, &attempts, &replica, layout, request).await;
+    let reply = dispatch_leader(node, &attempts, &installer, &replica, layout, request).await;
     if is_misrouted() { LeaderReply::Unavailable } else { reply.unwrap_or_else(LeaderReply::from) }
 }
 
 async fn dispatch_leader(
     node: &LocalNode,
     attempts: &Attempts,
+    installer: &Installer,
     replica: &Replica,
     layout: LayoutId,
     request: LeaderRequest,
@@ -198,9 +201,10 @@ async fn dispatch_leader(
         LeaderRequest::ChangedKeys { after, wait } => {
             LeaderReply::ChangedKeys(Box::pin(live::changed_keys(replica, after, wait)).await?)
         }
-        LeaderRequest::Reshard(change, request) => {
-            LeaderReply::Reshard(Box::pin(reshard::serve(node, replica, change, request)).await)
-        }
+        LeaderRequest::Reshard(change, request) => LeaderReply::Reshard(
+            Box::pin(reshard::serve(node, installer, replica, change, request)).await,
+        ),
+        LeaderRequest::Catalog(request) => Box::pin(installer.serve(replica, request)).await,
         LeaderRequest::Fetch(fetch) => {
             LeaderReply::Fetched(Box::pin(replica.fetch(&fetch, Fetch::read)).await?)
         }

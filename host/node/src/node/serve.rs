@@ -555,8 +555,11 @@ async fn follow(node: &LocalNode, sender: &Sender<'_>, request: &Request, time: 
 
 /// Returns true for a write that opens a session or is deduplicated by one.
 fn has_session(request: &Request) -> bool {
-    use Request::{CrossShard, CrossShardCall, Write};
-    matches!(request, Write { .. } | CrossShard { .. } | CrossShardCall { .. })
+    use Request::{ChangeCatalog, CrossShard, CrossShardCall, Write};
+    matches!(
+        request,
+        Write { .. } | CrossShard { .. } | CrossShardCall { .. } | ChangeCatalog { .. }
+    )
 }
 
 /// Returns true if a request may append entries to its target shard.

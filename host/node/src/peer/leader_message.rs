@@ -4,11 +4,14 @@
 
 use aspen_core::cross_shard::{Fetch, Fetched};
 use aspen_core::entry::Command;
-use aspen_core::ids::{NodeId, Owner, Revision, Timestamp, TxnId, ViewId};
+use aspen_core::ids::{
+    CatalogVersion, ComponentHash, NodeId, Owner, Revision, Timestamp, TxnId, ViewId,
+};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::placement::LayoutChange;
+use aspen_core::state::CatalogUpdate;
 use aspen_core::two_phase::{Decision, Reserve};
-use aspen_protocol::ErrorReply;
+use aspen_protocol::{ComponentPart, ErrorReply};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +37,8 @@ pub enum LeaderRequest {
     ChangedKeys { after: Revision, wait: bool },
     /// Does a shard's part of the work of a reshard.
     Reshard(LayoutChange, ReshardRequest),
+    /// Takes part in distributing the catalog.
+    Catalog(CatalogRequest),
 }
 
 /// A response from a shard's leader.
@@ -50,7 +55,10 @@ pub enum LeaderReply {
     /// The members.
     Members(Vec<NodeId>),
     /// The result of the step, and the address of the node that ran it.
-    View { response: ViewReply, by: String },
+    View {
+        response: ViewReply,
+        by: String,
+    },
     /// This node is not the leader. Carries the likely leader's address, if known.
     NotLeader(Option<String>),
     /// No quorum is available, or the result is unknown.
@@ -61,6 +69,30 @@ pub enum LeaderReply {
     ChangedKeys(Option<ChangedKeys>),
     /// The result of the work.
     Reshard(Result<ReshardReply, ReshardError>),
+    Catalog(CatalogReply),
+}
+
+/// A request about the catalog (`catalog/installer.rs`).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum CatalogRequest {
+    /// Report the installed version, after waiting briefly for it to reach this one. Shard 0 always
+    /// has the latest version.
+    Installed { at_least: CatalogVersion },
+    /// Return what a shard with this version lacks. Only for shard 0.
+    Update { installed: CatalogVersion },
+    /// Return the part of a component that starts at this byte. Only for shard 0.
+    Part { component: ComponentHash, offset: u64 },
+}
+
+/// The result of a [`CatalogRequest`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum CatalogReply {
+    /// The version, and the shard's entry time.
+    Installed(CatalogVersion, Timestamp),
+    /// `None` while a restore is loading the catalog.
+    Update(Option<Box<CatalogUpdate>>),
+    /// `None` if the component has been removed.
+    Part(Option<ComponentPart>),
 }
 
 impl LeaderRequest {
@@ -76,10 +108,11 @@ impl LeaderRequest {
 pub enum ReshardRequest {
     /// Send the next changes to the targets and, if `scans` is true, the next page of keys.
     Copy { scans: bool },
-    /// Send the settings, so that little remains to do during the pause.
-    Prepare,
-    /// Send everything that the targets lack, while sealed by this attempt.
-    Vote { attempt: u32 },
+    /// Install this version of the catalog, so that little remains to do during the pause.
+    Prepare { catalog: CatalogVersion },
+    /// Install the final version of the catalog, and send everything that the targets lack, while
+    /// sealed by this attempt.
+    Vote { attempt: u32, catalog: CatalogVersion },
 }
 
 /// The result of a [`ReshardRequest`].

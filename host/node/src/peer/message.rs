@@ -167,6 +167,8 @@ pub enum ComponentSource {
     Bytes(Bytes),
     /// The bytes are in the replica's own state, as parts that this client uploaded.
     Parts(Caller),
+    /// The replica's own state has the component.
+    Stored,
 }
 
 /// A replica's response to a compile request.

@@ -5,8 +5,9 @@
 //!
 //! Guarantees that no node joins a cluster whose version it does not support. A join commits only
 //! if the version is unchanged, and a new version commits only if the placement map is unchanged,
-//! so the two cannot race. Out of scope: function profiles (`functions/components.rs`).
+//! so the two cannot race. Out of scope: function profiles (`catalog/submit.rs`).
 
+use aspen_core::entry::CatalogChange;
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
 use aspen_core::transaction::{Read, WriteOp};
@@ -29,7 +30,10 @@ pub async fn check_version(
         return may_join(system::latest::<u32>(node, PROTOCOL_KEY).await?.value, supported);
     }
     match request {
-        Request::SwitchProfile { .. } => require(node, supported).await,
+        Request::RaiseProtocol => require(node, supported).await,
+        Request::ChangeCatalog { change, .. } if let CatalogChange::SwitchProfile(_) = **change => {
+            require(node, supported).await
+        }
         _ => Ok(()),
     }
 }

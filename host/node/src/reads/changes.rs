@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use aspen_core::change::ChangeSet;
 use aspen_core::function::Histogram;
-use aspen_core::ids::{LayoutId, Revision, ShardId, Timestamp};
+use aspen_core::ids::{LayoutId, Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
 use aspen_core::placement::ShardLayout;
-use aspen_core::state::{CatalogChange, ChangeLogStatus, Header};
+use aspen_core::state::{ChangeLogStatus, Header};
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::two_phase::Locks;
 use aspen_core::view::View;
@@ -263,15 +263,4 @@ fn wanted(set: &ChangeSet, request: &ChangesRequest) -> Option<ChangeSet> {
 /// Returns the range of history retained in a shard's change log.
 pub async fn change_log(node: &LocalNode, shard: ShardId) -> Result<ChangeLogStatus, ErrorReply> {
     Ok(synced_leader(node, shard).await?.reader.status().change_log)
-}
-
-/// Returns a shard's catalog changes since `after`.
-pub async fn catalog_log(
-    node: &LocalNode,
-    shard: ShardId,
-    after: Timestamp,
-) -> Result<Vec<CatalogChange>, ErrorReply> {
-    let replica = synced_leader(node, shard).await?;
-    let found = replica.reader.inspect(move |_, resident, _| Ok(resident.catalog_log.after(after)));
-    found.await.map_err(failed)
 }

@@ -47,6 +47,7 @@ impl Replica {
             rate: self.rate.per_second(Instant::now(), self.reader.applied_entries()),
             receiving: self.incoming.progress.get(),
             profile: state.header.profile,
+            catalog: state.header.installed_catalog(self.id),
             lost_up_to: self.log.acknowledged().map(|log_id| LogIndex::new(log_id.index)),
             time_ahead_ms: self.clock.ahead_ms(state.header.clock),
         }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use crate::limits::{
     BULK_WRITE_WAIT, LEADER_RETRY, REQUEST_ROUND_TRIPS, RESHARD_STEP_WAIT, WRITE_WAIT,
 };
-use crate::peer::{LeaderReply, LeaderRequest, parse_address};
+use crate::peer::{CatalogRequest, LeaderReply, LeaderRequest, parse_address};
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
 
@@ -57,7 +57,11 @@ async fn send_until(
     until: Instant,
 ) -> Option<LeaderReply> {
     let mut hint = None;
-    let is_slow = matches!(request, LeaderRequest::Reshard(..));
+    let is_slow = match request {
+        LeaderRequest::Reshard(..) => true,
+        LeaderRequest::Catalog(request) => !matches!(request, CatalogRequest::Installed { .. }),
+        _ => false,
+    };
     let attempt_wait = if is_slow { RESHARD_STEP_WAIT } else { LEADER_ATTEMPT_WAIT };
     // The leader answers a large proposal once it commits or loses its quorum, and the connection
     // fails if the leader does. Giving up sooner would only queue another copy on a slow link.

@@ -74,9 +74,9 @@ async fn propose_alarm(replica: Arc<Replica>, is_raised: bool) {
 /// refusal is still proposed, because another attempt of the same request may have committed.
 pub fn shed_large_write(replica: &Replica, command: Command) -> Command {
     let is_large = match &command {
-        Command::Upload(_) | Command::UploadPart(_) => true,
+        Command::UploadPart(_) => true,
         Command::Transact(transact) => is_large_put(transact),
-        Command::AdvanceJob(step) => step.checks_quotas && is_large_put(&step.transact),
+        Command::WriteForJob(write) => write.checks_quotas && is_large_put(&write.transact),
         _ => false,
     };
     if is_large && is_raised(replica) {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::ReshardStep;
-use aspen_core::ids::{Revision, ShardId, Timestamp};
+use aspen_core::ids::{CatalogVersion, Revision, ShardId, Timestamp};
 use aspen_core::placement::{LayoutChange, Placement, Reshard, ReshardPhase, ShardLayout};
 use futures::future::{join_all, try_join_all};
 use tokio::sync::Semaphore;
@@ -29,7 +29,7 @@ use crate::limits::{
 use crate::peer::{LeaderReply, LeaderRequest, ReshardError, ReshardReply, ReshardRequest};
 use crate::placement::update_map;
 use crate::replication::{LocalNode, send_to_leader};
-use crate::reshard::step::{propose, unresponsive};
+use crate::reshard::step::{Applied, propose, unresponsive};
 
 /// One attempt to advance a job.
 struct Driver<'a> {
@@ -80,6 +80,10 @@ pub async fn run(node: Weak<LocalNode>) {
     }
 }
 
+fn latest_catalog(shards: &[Applied]) -> CatalogVersion {
+    shards.iter().map(|shard| shard.catalog).max().unwrap_or_default()
+}
+
 async fn leadership_lost(node: &LocalNode) {
     while node.leads(ShardId::SYSTEM) {
         sleep(RECONCILE_INTERVAL).await;
@@ -117,18 +121,18 @@ impl Driver<'_> {
         let begin = async |shard| self.step(shard, ReshardStep::Begin { attempt }).await;
         let mut begun = join_all(self.change.shards().map(begin)).await;
         begun.sort_by_key(|it| !matches!(it, Err(ReshardError::Impossible(_))));
-        let begun = begun.into_iter().try_for_each(|it| it.map(drop));
+        let begun = begun.into_iter().collect::<Result<Vec<_>, _>>();
         let pause_max = RESHARD_PAUSE_MAX.min(RESHARD_PAUSE_MIN * (1 << history.pauses.min(8)));
         if history.has_failed && !matches!(begun, Err(ReshardError::Impossible(_))) {
             // Clients get most of the time between pauses that fail.
             sleep(RESHARD_RETRY.max(pause_max * 2 * history.pauses.min(1))).await;
         }
-        begun?;
+        let catalog = latest_catalog(&begun?);
         self.copy().await?;
-        let prepare = |shard| self.ask(shard, ReshardRequest::Prepare);
+        let prepare = |shard| self.ask(shard, ReshardRequest::Prepare { catalog });
         try_join_all(self.change.shards().map(prepare)).await?;
         let count = async |shard| {
-            while !self.step(shard, ReshardStep::Count).await? {}
+            while !self.step(shard, ReshardStep::Count).await?.is_done {}
             Ok::<_, ReshardError>(())
         };
         try_join_all(self.change.shards().map(count)).await?;
@@ -206,8 +210,10 @@ impl Driver<'_> {
     /// Pauses all shards. Returns the revision and the time at which they can switch.
     async fn seal(&self, attempt: u32) -> Result<(Revision, Timestamp), ReshardError> {
         let seal = |shard| self.step(shard, ReshardStep::Seal { attempt });
-        try_join_all(self.change.shards().map(seal)).await?;
-        let vote = async |shard| match self.ask(shard, ReshardRequest::Vote { attempt }).await? {
+        // The catalog cannot change while shard 0 is sealed, so this version is final.
+        let catalog = latest_catalog(&try_join_all(self.change.shards().map(seal)).await?);
+        let request = ReshardRequest::Vote { attempt, catalog };
+        let vote = async |shard| match self.ask(shard, request).await? {
             ReshardReply::Voted { revision, time } => Ok((revision, time)),
             _ => Err(ReshardError::Outdated),
         };
@@ -246,7 +252,7 @@ impl Driver<'_> {
             let _turn = self.scans.acquire().await;
             let started = Instant::now();
             let steps = (0..RESHARD_SWEEP_PAGES).map(|_| self.step(shard, ReshardStep::Sweep));
-            if try_join_all(steps).await?.contains(&true) {
+            if try_join_all(steps).await?.iter().any(|step| step.is_done) {
                 return Ok(());
             }
             sleep(started.elapsed()).await;
@@ -291,7 +297,7 @@ impl Driver<'_> {
         map.placement.reshard.clone().filter(is_own).ok_or(ReshardError::Outdated)
     }
 
-    async fn step(&self, shard: ShardId, step: ReshardStep) -> Result<bool, ReshardError> {
+    async fn step(&self, shard: ShardId, step: ReshardStep) -> Result<Applied, ReshardError> {
         propose(self.node, self.change, shard, step).await
     }
 

@@ -9,10 +9,9 @@ use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
-use aspen_core::entry::{Aliases, Command, Outcome, ReshardStep, SentPage, UploadPart};
-use aspen_core::ids::{ComponentHash, Revision, ShardId};
+use aspen_core::entry::{ReshardStep, SentPage};
+use aspen_core::ids::{CatalogVersion, Revision};
 use aspen_core::key::Key;
-use aspen_core::limits::{COMPONENTS_MAX, UPLOAD_PART_BYTES_MAX};
 use aspen_core::placement::LayoutChange;
 use aspen_core::reshard_export::{self, Export};
 use aspen_core::state::Header;
@@ -22,6 +21,7 @@ use aspen_protocol::{ErrorReply, ReshardStatus};
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
+use crate::catalog::Installer;
 use crate::limits::{
     POLL_INTERVAL, RESHARD_BACKLOG_BYTES, RESHARD_CHANGES_BYTES, RESHARD_STEP_WAIT,
     RESHARD_THROTTLE_MAX,
@@ -29,11 +29,12 @@ use crate::limits::{
 use crate::peer::{ReshardError, ReshardReply, ReshardRequest};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, synced_leader};
-use crate::reshard::step::{propose, propose_for_component, send, unresponsive};
+use crate::reshard::step::{propose, unresponsive};
 
 /// One request of the driver.
 struct Source<'a> {
     node: &'a LocalNode,
+    installer: &'a Installer,
     replica: &'a Replica,
     change: LayoutChange,
 }
@@ -41,17 +42,18 @@ struct Source<'a> {
 /// Serves the driver's request on a shard's leader.
 pub async fn serve(
     node: &LocalNode,
+    installer: &Installer,
     replica: &Replica,
     change: LayoutChange,
     request: ReshardRequest,
 ) -> Result<ReshardReply, ReshardError> {
-    let source = Source { node, replica, change };
+    let source = Source { node, installer, replica, change };
     // A new leader may not have applied the driver's last step.
     replica.confirm_and_apply().await.map_err(|_| unresponsive(replica.id))?;
     let reply = match request {
         ReshardRequest::Copy { scans } => source.copy(scans).await,
-        ReshardRequest::Prepare => source.send_settings(None).await.map(|_| ReshardReply::Prepared),
-        ReshardRequest::Vote { attempt } => source.vote(attempt).await,
+        ReshardRequest::Prepare { catalog } => source.prepare(catalog).await,
+        ReshardRequest::Vote { attempt, catalog } => source.vote(attempt, catalog).await,
     };
     // Slowing the clients does not help a job that is blocked.
     reply.inspect_err(|_| replica.reshard_throttle.lift())
@@ -191,73 +193,72 @@ impl Source<'_> {
         try_join_all(imports).await.map(drop)
     }
 
-    /// Sends the state that is not in the change log. Returns true if this shard and those targets
-    /// have counted their quotas.
-    async fn send_settings(&self, sealed_by: Option<u32>) -> Result<bool, ReshardError> {
-        let Self { node, replica, change } = *self;
-        let shard = replica.id;
-        let read = replica.reader.inspect(move |view, resident, header| {
-            let is_counted = resident.quotas.first_uncounted_next().is_none();
-            if !change.is_source(shard) {
-                return Ok((header, None, is_counted, vec![], vec![]));
-            }
-            let split = reshard_export::split_lease(&resident.leases, &change, shard);
-            let settings = reshard_export::settings(resident, &header, &change);
-            let is_stale = sealed_by.is_some() && is_injected(Bug::StaleAliases);
-            let is_first = shard == ShardId::new(0) && !is_stale;
-            let aliases = if is_first { reshard_export::aliases(view, &header)? } else { vec![] };
-            Ok((header, split, is_counted, settings, aliases))
+    /// Does what could make the pause fail or last long.
+    async fn prepare(&self, catalog: CatalogVersion) -> Result<ReshardReply, ReshardError> {
+        self.header()?;
+        self.check_leases().await?;
+        self.install(catalog).await?;
+        Ok(ReshardReply::Prepared)
+    }
+
+    /// Waits until the shard has a version of the catalog.
+    async fn install(&self, catalog: CatalogVersion) -> Result<(), ReshardError> {
+        if is_injected(Bug::StaleCatalog)
+            || self.installer.wait(self.replica, catalog, RESHARD_STEP_WAIT / 2).await
+        {
+            return Ok(());
+        }
+        let shard = self.replica.id;
+        Err(ReshardError::Blocked(format!("{shard} is still installing the catalog")))
+    }
+
+    /// Fails if the keys of a lease would go to different shards.
+    async fn check_leases(&self) -> Result<(), ReshardError> {
+        let change = self.change;
+        let shard = self.replica.id;
+        if !change.is_source(shard) {
+            return Ok(());
+        }
+        let split = self.replica.reader.inspect(move |_, resident, _| {
+            Ok(reshard_export::split_lease(&resident.leases, &change, shard))
         });
-        let (header, split, is_counted, settings, aliases) = read.await.map_err(self.failed())?;
-        if header.sealed_by() != sealed_by || header.reshard.to != change.to {
+        match split.await.map_err(self.failed())? {
+            Some(lease) => Err(ReshardError::Blocked(ReshardStatus::split_lease_message(lease))),
+            None => Ok(()),
+        }
+    }
+
+    /// Sends the state that is not in the change log. Returns true if this shard has counted its
+    /// quotas under the next layout.
+    async fn send_settings(&self, attempt: u32) -> Result<bool, ReshardError> {
+        let Self { node, replica, change, .. } = *self;
+        let shard = replica.id;
+        self.check_leases().await?;
+        let read = replica.reader.inspect(move |_, resident, header| {
+            let is_counted = resident.quotas.first_uncounted_next().is_none();
+            let mut settings = vec![];
+            if change.is_source(shard) {
+                settings = reshard_export::settings(resident, &header, &change, attempt);
+            }
+            Ok((header, is_counted, settings))
+        });
+        let (header, is_counted, settings) = read.await.map_err(self.failed())?;
+        if header.sealed_by() != Some(attempt) || header.reshard.to != change.to {
             return Err(ReshardError::Outdated);
         }
-        if let Some(lease) = split {
-            return Err(ReshardError::Blocked(ReshardStatus::split_lease_message(lease)));
-        }
-        let settings = settings
+
+        let sent = settings
             .into_iter()
-            .map(|(target, it)| propose(node, change, target, ReshardStep::Settings(it)));
-        let aliases = change.new_shards().map(|target| self.send_aliases(target, &aliases));
-        let (counted, _) = futures::try_join!(try_join_all(settings), try_join_all(aliases))?;
-        Ok(is_counted && !counted.contains(&false))
-    }
-
-    async fn send_aliases(&self, target: ShardId, pages: &[Aliases]) -> Result<(), ReshardError> {
-        let mut uploads = 0..COMPONENTS_MAX;
-        for page in pages {
-            let step = || ReshardStep::Aliases(page.clone());
-            while let (_, Some(missing)) =
-                propose_for_component(self.node, self.change, target, step()).await?
-            {
-                uploads.next().ok_or(ReshardError::Outdated)?;
-                self.upload(target, missing).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Sends the parts of a component that the target does not have yet.
-    async fn upload(&self, target: ShardId, component: ComponentHash) -> Result<(), ReshardError> {
-        let read =
-            self.replica.reader.fetch(move |view, _| view.components().component(&component));
-        let whole = read.await.map_err(self.failed())?.ok_or(ReshardError::Outdated)?;
-        let total = whole.len() as u64;
-        let mut offset = 0;
-        while offset < total {
-            let start = offset as usize;
-            let bytes = whole.slice(start..whole.len().min(start + UPLOAD_PART_BYTES_MAX));
-            let part = Command::UploadPart(UploadPart { component, total, offset, bytes });
-            offset = match send(self.node, target, part).await? {
-                Outcome::PartStored { bytes } if bytes > offset => bytes,
-                _ => return Err(ReshardError::Outdated),
-            };
-        }
-        Ok(())
+            .map(|(target, page)| propose(node, change, target, ReshardStep::Settings(page)));
+        try_join_all(sent).await.map(|_| is_counted)
     }
 
     /// Waits until the sealed state is final, and sends what the targets lack of it.
-    async fn vote(&self, attempt: u32) -> Result<ReshardReply, ReshardError> {
+    async fn vote(
+        &self,
+        attempt: u32,
+        catalog: CatalogVersion,
+    ) -> Result<ReshardReply, ReshardError> {
         let until = Instant::now() + RESHARD_STEP_WAIT;
         let has_prepares =
             || self.replica.reader.locks().all_prepared().any(|it| it.1.is_prepared());
@@ -267,6 +268,8 @@ impl Source<'_> {
             }
             sleep(POLL_INTERVAL).await;
         }
+        // An installation may write descriptors, so it precedes the vote on the revision.
+        self.install(catalog).await?;
         let Header { revision, clock, reshard, .. } = self.header()?;
         let changes = async {
             if !self.change.is_source(self.replica.id) {
@@ -279,7 +282,7 @@ impl Source<'_> {
             }
             Ok(())
         };
-        let ((), is_counted) = futures::try_join!(changes, self.send_settings(Some(attempt)))?;
+        let ((), is_counted) = futures::try_join!(changes, self.send_settings(attempt))?;
         self.replica.reshard_throttle.lift();
         if !is_counted || !reshard.is_scanned {
             return Err(ReshardError::Outdated);

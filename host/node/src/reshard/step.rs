@@ -2,7 +2,7 @@
 
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome, ReshardStep};
-use aspen_core::ids::{ComponentHash, ShardId};
+use aspen_core::ids::{CatalogVersion, ShardId};
 use aspen_core::placement::LayoutChange;
 use aspen_core::refusal::Refusal;
 
@@ -11,35 +11,22 @@ use crate::limits::RESHARD_STEP_WAIT;
 use crate::peer::ReshardError;
 use crate::replication::LocalNode;
 
-/// Returns false if work of the step's kind remains.
+/// The result of a step.
+pub struct Applied {
+    /// False if work of the step's kind remains.
+    pub is_done: bool,
+    /// The version of the catalog that the shard has installed.
+    pub catalog: CatalogVersion,
+}
+
+/// Proposes a step, and converts a refusal to an error.
 pub async fn propose(
     node: &LocalNode,
     change: LayoutChange,
     shard: ShardId,
     step: ReshardStep,
-) -> Result<bool, ReshardError> {
-    Ok(propose_for_component(node, change, shard, step).await?.0)
-}
-
-/// Like [`propose`], but also returns the component that the shard lacks, if any.
-pub async fn propose_for_component(
-    node: &LocalNode,
-    change: LayoutChange,
-    shard: ShardId,
-    step: ReshardStep,
-) -> Result<(bool, Option<ComponentHash>), ReshardError> {
-    match send(node, shard, Command::Reshard(change, step.into())).await? {
-        Outcome::Resharded { is_done, missing } => Ok((is_done, missing)),
-        _ => Err(ReshardError::Outdated),
-    }
-}
-
-/// Proposes a command, and converts a refusal to an error.
-pub async fn send(
-    node: &LocalNode,
-    shard: ShardId,
-    command: Command,
-) -> Result<Outcome, ReshardError> {
+) -> Result<Applied, ReshardError> {
+    let command = Command::Reshard(change, step.into());
     let layout = node.router().layout();
     let reply = propose_on(node, (shard, layout), command, RESHARD_STEP_WAIT).await;
     let outcome = reply.and_then(|(outcome, _)| decode(&outcome).ok());
@@ -51,11 +38,11 @@ pub async fn send(
             "schema change {id} is running: wait for it, and reshard again; if a tenant started \
              it, a larger budget makes it finish sooner"
         ))),
-        Outcome::Refused(refusal @ (Refusal::TooManyLeases | Refusal::TooManyQuotas)) => {
+        Outcome::Refused(refusal @ Refusal::TooManyLeases) => {
             Err(ReshardError::Impossible(format!("{shard}: {refusal}; use more shards")))
         }
-        Outcome::Refused(_) => Err(ReshardError::Outdated),
-        outcome => Ok(outcome),
+        Outcome::Resharded { is_done, catalog } => Ok(Applied { is_done, catalog }),
+        _ => Err(ReshardError::Outdated),
     }
 }
 

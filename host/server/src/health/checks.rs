@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 use aspen_client::{ConsumerProgress, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::placement::Reshard;
+use aspen_core::state::Catalog;
 use aspen_node::WAITS_FOR_SNAPSHOT;
 use aspen_protocol::{ReplicaStatus, SpaceStatus, exact_time};
 use aspen_store::is_disk_full;
@@ -58,6 +60,7 @@ const CHECKS: &[Check] = &[
     Check::Status("zones", zones::zones),
     Check::Status("replica_warning", replica_warning),
     Check::Status("replica_lag", replica_lag),
+    Check::Status("catalog_lag", catalog_lag),
     Check::Status("node_clock", node_clock),
     Check::Status("shard_clock", shard_clock),
     Check::Status("relay", relay),
@@ -300,6 +303,31 @@ fn replica_lag(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         )
     };
     behind.into_iter().map(line).collect()
+}
+
+/// Finds the shards that have not installed the latest catalog. That is normal for a moment after a
+/// change, and for the new shards of a reshard.
+fn catalog_lag(diagnosis: &Diagnosis<'_>) -> Vec<String> {
+    let Some((_, first)) = diagnosis.best(Catalog::SHARD) else { return vec![] };
+    let placement = &diagnosis.info.placement;
+    let is_resharding = placement.reshard.as_ref().is_some_and(Reshard::is_running);
+    let groups = if is_resharding { diagnosis.info.shards } else { placement.shards.len() as u16 };
+
+    let mut lagging = vec![];
+    for shard in (0..groups).map(ShardId::new) {
+        if diagnosis.best(shard).is_some_and(|(_, replica)| replica.catalog < first.catalog) {
+            lagging.push(shard);
+        }
+    }
+    if lagging.is_empty() {
+        return vec![];
+    }
+    vec![format!(
+        "{} is not yet installed on {}, where the latest deployments and settings do not apply: a \
+         shard installs it by itself while it and s0 have a quorum",
+        first.catalog,
+        names(&lagging)
+    )]
 }
 
 fn node_clock(diagnosis: &Diagnosis<'_>) -> Vec<String> {

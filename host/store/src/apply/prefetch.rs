@@ -34,7 +34,7 @@ pub fn missing_keys(shared: &Shared, entries: &[EntryResponder<TypeConfig>]) -> 
         while let Ok(Some(entry)) = entries.read() {
             match &entry.command {
                 Command::Transact(transact) => keys.extend(keys_of(transact)),
-                Command::AdvanceJob(step) => keys.extend(keys_of(&step.transact)),
+                Command::WriteForJob(write) => keys.extend(keys_of(&write.transact)),
                 Command::Prepare(prepare) if is_slow => {
                     for part in &prepare.parts {
                         keys.extend(keys_of(&part.transact));

@@ -40,12 +40,11 @@ impl ResidentStore {
             change_log: meta::get(db, CHANGE_LOG)?,
             ..Resident::default()
         };
-        let Resident { locks, uploads, quotas, catalog_log, .. } = &mut resident;
+        let Resident { locks, uploads, quotas, .. } = &mut resident;
         load_of(db, "prepared", "txn", |txn, it| locks.restore_prepared(txn, Arc::new(it)))?;
         load_of(db, "decision", "txn", |txn, decision| locks.restore_decision(txn, decision))?;
         load_of(db, "upload", "id", |upload, staged| uploads.restore(upload, staged))?;
         load_of(db, "quota", "prefix", |_: Bytes, quota| quotas.restore(quota))?;
-        load_of(db, "catalog", "id", |row, change| catalog_log.restore(row, change))?;
         Ok((Self { sessions: store, change_horizon: resident.change_log.horizon() }, resident))
     }
 
@@ -80,9 +79,6 @@ impl ResidentStore {
         }
         for (prefix, quota) in &changes.quotas {
             write_row(db, "quota", "prefix", &*encode(prefix), quota.as_ref().map(encode))?;
-        }
-        for (row, change) in &changes.catalog_log {
-            write_row(db, "catalog", "id", &*encode(row), change.as_ref().map(encode))?;
         }
         if let Some(change_log) = &changes.change_log {
             meta::put(db, CHANGE_LOG, change_log)?;

@@ -28,7 +28,7 @@ const STATEMENTS_MAX: usize = 64;
 const APPLICATION_ID: i32 = 0x4153_504e;
 
 /// The schema's format version.
-const FORMAT: i32 = 3;
+const FORMAT: i32 = 4;
 
 /// Reads use the `record` view, which joins `kv` with the values in `large`.
 const TABLES: &str = "
@@ -55,8 +55,7 @@ const TABLES: &str = "
     CREATE TABLE changes (last INTEGER PRIMARY KEY, time INTEGER NOT NULL,
         segment INTEGER NOT NULL, start INTEGER NOT NULL, bytes INTEGER NOT NULL,
         hash INTEGER NOT NULL) STRICT;
-    CREATE TABLE quota (prefix BLOB PRIMARY KEY, row BLOB NOT NULL) STRICT;
-    CREATE TABLE catalog (id BLOB PRIMARY KEY, row BLOB NOT NULL) STRICT;";
+    CREATE TABLE quota (prefix BLOB PRIMARY KEY, row BLOB NOT NULL) STRICT;";
 
 /// Creates an empty state at `path`, which must not exist.
 pub fn create(path: &Path, owner: &Owner, router: ShardRouter) -> Result<(), StateFileError> {

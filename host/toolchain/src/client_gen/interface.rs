@@ -1,7 +1,6 @@
-//! Prints a component's interface as WIT, and lists the breaking changes between two interfaces.
+//! Prints a component's interface as WIT.
 //!
-//! Guarantees that each named type is defined once, and that a change to it is reported once.
-//! Types are compared by structure, so renaming a type or a parameter is not a change.
+//! Guarantees that each named type is defined once.
 
 use std::collections::BTreeSet;
 
@@ -47,13 +46,6 @@ impl Interface {
         types.chain(BTreeSet::from_iter(functions)).collect()
     }
 
-    /// Returns one line for each change that breaks the callers of `old`.
-    pub fn breaking_changes(&self, old: &Interface) -> BTreeSet<String> {
-        let mut diff = Diff { old, new: self, lines: BTreeSet::new() };
-        old.0.functions.iter().for_each(|function| diff.function(function));
-        diff.lines
-    }
-
     fn definition(&self, NamedType { wit: name, definition, .. }: &NamedType) -> String {
         if let Definition::Alias(shape) = definition {
             return format!("type {name} = {}", self.name(Some(shape)));
@@ -96,83 +88,6 @@ impl Interface {
     }
 }
 
-struct Diff<'a> {
-    old: &'a Interface,
-    new: &'a Interface,
-    lines: BTreeSet<String>,
-}
-
-impl Diff<'_> {
-    fn function(&mut self, old: &Function) {
-        let location = format!("function {}", old.wit);
-        let Some(new) = self.new.0.functions.iter().find(|it| it.wit == old.wit) else {
-            self.lines.insert(format!("{location} was removed"));
-            return;
-        };
-        if !new.routing.keeps_keys_of(&old.routing) {
-            let was = self.old.0.signature(old).directives();
-            self.lines.insert(format!("{location} is no longer routed by {was}"));
-        }
-        if old.params.len() == new.params.len()
-            && !self.new.0.signature(new).reorders(&self.old.0.signature(old))
-        {
-            for (old, new) in old.params.iter().zip(&new.params) {
-                let location = format!("{location}: parameter {}", new.wit);
-                self.shape(&location, old.shape.as_ref(), new.shape.as_ref());
-            }
-        } else {
-            self.parts(&location, "parameter", &old.params, &new.params);
-        }
-        self.shape(&format!("{location}: result"), old.result.as_ref(), new.result.as_ref());
-    }
-
-    fn parts(&mut self, location: &str, noun: &str, old: &[Part], new: &[Part]) {
-        let mut order = vec![];
-        for part in old {
-            let location = format!("{location}: {noun} {}", part.wit);
-            if let Some(index) = new.iter().position(|it| it.wit == part.wit) {
-                order.push(index);
-                self.shape(&location, part.shape.as_ref(), new[index].shape.as_ref());
-            } else {
-                self.lines.insert(format!("{location} was removed"));
-            }
-        }
-        let added = new.iter().filter(|part| old.iter().all(|it| it.wit != part.wit));
-        self.lines.extend(added.map(|part| format!("{location}: {noun} {} was added", part.wit)));
-        if !order.is_sorted() {
-            self.lines.insert(format!("{location}: {noun}s were reordered"));
-        }
-    }
-
-    fn shape(&mut self, location: &str, old: Option<&Shape>, new: Option<&Shape>) {
-        let before = &self.old.0;
-        let after = &self.new.0;
-        if old.map(|it| before.ty(it)) == new.map(|it| after.ty(it)) {
-            return;
-        }
-        let old = old.map(|it| before.behind(it));
-        let new = new.map(|it| after.behind(it));
-        if let (Some(Shape::Named(old)), Some(Shape::Named(new))) = (old, new) {
-            let NamedType { wit: name, definition, .. } = &after.types[*new];
-            let (was, _, old) = before.types[*old].definition.members();
-            let (keyword, noun, new) = definition.members();
-            if was == keyword {
-                return self.parts(&format!("{keyword} {name}"), noun, old, new);
-            }
-            self.lines.insert(format!("type {name} changed from {was} to {keyword}"));
-        } else if let Some(((was, old), (now, new))) =
-            old.and_then(Shape::generic).zip(new.and_then(Shape::generic))
-            && (was, old.len()) == (now, new.len())
-        {
-            old.into_iter().zip(new).for_each(|(old, new)| self.shape(location, old, new));
-        } else {
-            let old = self.old.name(old);
-            let new = self.new.name(new);
-            self.lines.insert(format!("{location} uses {new} instead of {old}"));
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -196,25 +111,5 @@ mod tests {
             "all: func() -> list<item>",
         ];
         assert_eq!(interface(SHOP).lines(), want);
-    }
-
-    #[test]
-    fn only_the_difference_is_reported() {
-        let check = |from: &str, to: &str, want: &[&str]| {
-            let changes = interface(&SHOP.replace(from, to)).breaking_changes(&interface(SHOP));
-            assert_eq!(Vec::from_iter(changes), want);
-        };
-        check("item", "article", &[]);
-        check("new", "other", &[]);
-        check("u32", "u64", &["record item: field id uses u64 instead of u32"]);
-        check(", note: string", "", &["record item: field note was removed"]);
-        check(
-            "id: u32, note: string",
-            "note: string, id: u32",
-            &["record item: fields were reordered"],
-        );
-        check("func()", "func(limit: u8)", &["function all: parameter limit was added"]);
-        check("list<item>", "item", &["function all: result uses item instead of list<item>"]);
-        check("all", "every", &["function all was removed"]);
     }
 }

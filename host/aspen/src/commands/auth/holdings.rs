@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use aspen_client::tables::JobPhase;
 use aspen_client::{Client, Holdings, Owner};
 use serde_json::{Map, Value as Json, json};
 
@@ -12,7 +13,7 @@ use crate::commands::common::values::name;
 use crate::failure::Failure;
 use crate::print::{Table, print_json, print_line};
 
-const COLUMNS: [&str; 9] = [
+const COLUMNS: [&str; 10] = [
     "sessions",
     "session_bytes",
     "leases",
@@ -21,6 +22,7 @@ const COLUMNS: [&str; 9] = [
     "uploads",
     "prepares",
     "views",
+    "jobs",
     "connections",
 ];
 
@@ -48,11 +50,20 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
         row.iter_mut().zip(counts).for_each(|(most, count)| *most = count.max(*most));
     };
     for (owner, held) in client.admin().holdings().await?.into_iter().flatten() {
-        let Holdings { sessions, session_bytes, leases, timers, names, uploads, prepares, views } =
-            held;
+        let Holdings {
+            sessions,
+            session_bytes,
+            leases,
+            timers,
+            names,
+            uploads,
+            prepares,
+            views,
+            jobs,
+        } = held;
         record(
             owner,
-            [sessions, session_bytes, leases, timers, names, uploads, prepares, views, 0],
+            [sessions, session_bytes, leases, timers, names, uploads, prepares, views, jobs, 0],
         );
     }
     let usage = responses(client.admin().usage().await)?
@@ -60,7 +71,7 @@ pub async fn holdings(client: &Client, as_json: bool) -> Result<(), Failure> {
         .flat_map(|(_, it)| it.unwrap_or_default());
     for used in usage.filter(|used| used.connections > 0) {
         let owner = list.find(used.key).map_or(Owner::ADMIN, Owner::of);
-        record(owner, [0, 0, 0, 0, 0, 0, 0, 0, used.connections]);
+        record(owner, [0, 0, 0, 0, 0, 0, 0, 0, 0, used.connections]);
     }
     if as_json {
         let row = |(principal, counts): (String, [u64; COLUMNS.len()])| {
@@ -95,6 +106,8 @@ pub async fn release(
     if held.is_empty() && !is_known {
         return Err(Failure::not_found("principal does not exist and holds no resources"));
     }
+    let mut jobs = client.tables().jobs().await?;
+    jobs.retain(|job| job.owner == owner && job.is_running());
     client.admin().release(owner, leases).await?;
     let sum = |field: fn(&Holdings) -> u64| held.iter().map(field).sum::<u64>();
     let sessions = sum(|it| it.sessions);
@@ -106,6 +119,7 @@ pub async fn release(
         let released = json!({
             "sessions": sessions, "views": views, "timers": timers, "uploads": uploads,
             "leases": ended, "leases_kept": kept,
+            "jobs": Vec::from_iter(jobs.iter().map(|job| job.id)),
         });
         return print_json(&released);
     }
@@ -113,6 +127,11 @@ pub async fn release(
         "released {sessions} sessions, {views} views, {timers} timers, {uploads} uploads and \
          {ended} leases"
     ))?;
+    for job in jobs {
+        let is_committed = job.phase >= JobPhase::Switching && job.failure.is_none();
+        let fate = if is_committed { "has committed, and will finish" } else { "is being undone" };
+        print_line(&format!("{job} {fate}"))?;
+    }
     if kept > 0 {
         eprintln!("aspen: {kept} leases remain; use --leases to revoke them and delete their keys");
     }

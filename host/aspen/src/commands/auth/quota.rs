@@ -120,18 +120,18 @@ pub fn check_key_limit(
 
 /// Prints a quota and its usage.
 pub fn show(quota: &QuotaUsage, as_json: bool) -> Result<(), Failure> {
-    let QuotaUsage { prefix, limit, used, fullest_percent, is_counted, is_everywhere } = quota;
+    let QuotaUsage { prefix, limit, used, fullest_percent, is_counted } = quota;
     let of = |limit: Option<String>| limit.map(|limit| format!(" of {limit}")).unwrap_or_default();
     let keys = format!("{}{} keys", used.keys, of(limit.keys.map(|keys| keys.to_string())));
     let bytes = size(used.bytes) + &of(limit.bytes.map(size));
-    let state = match (is_everywhere, is_counted) {
-        (false, _) => "the last update was interrupted: run it again".into(),
-        (true, false) => "still counting".into(),
-        (true, true) => format!("fullest shard {fullest_percent}%"),
+    let state = if *is_counted {
+        format!("fullest shard {fullest_percent}%")
+    } else {
+        "still counting".into()
     };
     let json = json!({
         "prefix": prefix, "limit": limit, "used": used, "fullest_percent": fullest_percent,
-        "counted": is_counted, "everywhere": is_everywhere,
+        "counted": is_counted,
     });
     emit(as_json, &format!("{prefix}  {keys}, {bytes}; {state}"), &json)
 }

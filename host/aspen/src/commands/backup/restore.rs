@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use aspen_client::{Client, PausedConsumer, Timestamp};
 use aspen_core::access::{Permission, Policy, PrincipalPolicy};
 use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
-use aspen_core::placement::ShardRouter;
 use aspen_node::ShardedRaftNode;
 use clap::Args;
 use serde_json::json;
@@ -19,7 +18,7 @@ use crate::commands::common::values::{now, past};
 use crate::commands::data::import::wait_for_disk_failure;
 use crate::failure::Failure;
 use crate::print::{bytes_json, emit};
-use aspen_backup::{Files, Restorable};
+use aspen_backup::{Files, Restorable, Restored};
 use aspen_server::join::init_filled;
 
 const UNPAUSE_HELP: &str = "\
@@ -92,15 +91,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     let time = restore_point.time();
     let before = restore_point.shards();
     let spans_reshard = restore_point.spans_reshard();
-    let differences = restore_point.differences().to_vec();
     let policy = restore_point.policy().clone();
-    if let Some(Ok(router)) = shards.map(ShardRouter::new) {
-        for (prefix, limit) in restore_point.quotas() {
-            if let Err(problem) = check_key_limit(prefix, limit.keys, &router) {
-                eprintln!("aspen: warning: quota {problem}");
-            }
-        }
-    }
     // The old cluster may have revoked the permissions of a timer's creator, which the new
     // cluster cannot detect.
     let paused = *paused || !policy.roles.is_empty();
@@ -109,17 +100,30 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         if components > 0 && !json {
             eprintln!("compiling {components} components; large ones can take a minute each");
         }
-        let hash = tokio_real::select! {
+        let restored = tokio_real::select! {
             biased;
             failure = wait_for_disk_failure(node) => return Err(failure),
-            hash = restore_point.restore(node, paused, |size| bar.add(size)) => hash?,
+            restored = restore_point.restore(node, paused, |size| bar.add(size)) => restored?,
         };
-        Ok((hash, node.client().await?.tables().jobs().await?))
+        let client = node.client().await?;
+        for quota in client.admin().quotas().await?.iter().filter(|_| shards.is_some()) {
+            if let Err(problem) = check_key_limit(&quota.prefix, quota.limit.keys, &node.router()) {
+                eprintln!("aspen: warning: quota {problem}");
+            }
+        }
+        Ok((restored, client.tables().jobs().await?))
     };
     let filled = init_filled(data, shards.unwrap_or(before), *replicas, fill);
-    let (hash, jobs) = interruptible(filled, INTERRUPTED).await??;
+    let (Restored { hash, differences, .. }, jobs) = interruptible(filled, INTERRUPTED).await??;
     bar.end("restored", *json, bar.done(), Some(hash), &[(time, time)], &differences)?;
     for job in jobs.iter().filter(|job| job.is_running()) {
+        if job.is_undecided() && job.principal.as_ref().is_some_and(|name| name.as_str() != "root")
+        {
+            eprintln!(
+                "{job} is undone when the cluster starts, because its principal is not restored"
+            );
+            continue;
+        }
         eprintln!(
             "{job} continues when the cluster starts; to avoid it, restore to a time before {}",
             crate::print::exact_time(job.started)

@@ -9,6 +9,7 @@ use std::time::Duration;
 use aspen_client::tables::{Job, JobPhase, SchemaChange, SchemaEvent, SchemaObserver};
 use aspen_client::{Error, Functions, Manifest};
 use aspen_core::sync::Mutex;
+use aspen_server::health::names;
 use aspen_tables::schema::Schema;
 use indicatif::ProgressBar;
 use serde_json::{Value as Json, json};
@@ -17,8 +18,12 @@ use crate::commands::common::serving::interruptible;
 use crate::failure::Failure;
 use crate::print::{emit, print_json, print_line, progress_bar};
 
+/// What happens to the change of an interrupted command.
+pub const COMPLETES: &str = "the cluster either completes the change or changes nothing";
+
 /// The remedy for a command that can safely be repeated.
-pub const REPEAT: &str = "run the same command to resume";
+pub const REPEAT: &str = "the cluster either completes the change or changes nothing; to be sure, \
+    run the same command again";
 
 /// The interval between progress lines when there is no terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -104,6 +109,9 @@ impl SchemaProgress {
                 *self.job.lock() = Some(job.id);
                 self.show(job_text(job));
             }
+            SchemaEvent::Installing(shards) => {
+                self.show(format!("installing on {}", names(shards)))
+            }
             SchemaEvent::Checked { table, keys } => {
                 self.show(format!("table {table}: {keys} keys checked"));
             }
@@ -121,12 +129,12 @@ pub fn declared(manifest: &Manifest) -> Result<Vec<Schema>, Failure> {
 pub async fn print_plan(
     functions: Functions<'_>,
     alias: &str,
-    manifest: &Manifest,
+    component: Vec<u8>,
     json: bool,
 ) -> Result<(), Failure> {
     let progress = SchemaProgress::new(json);
     let checked = progress
-        .run(REPEAT, async |show| functions.observed(show).plan(alias, manifest).await)
+        .run(REPEAT, async |show| functions.observed(show).plan(alias, component).await)
         .await;
     let plan = progress.plan.into_inner();
     if json && (checked.is_ok() || !plan.is_empty()) {

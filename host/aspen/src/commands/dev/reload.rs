@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use aspen_client::tables::Allow;
 use aspen_client::{Client, ComponentHash, ComponentRef, LogPosition, Name};
 use aspen_toolchain::client_gen::{Language, Options, from_path};
 use aspen_toolchain::sources::{Change, Sources};
@@ -151,7 +152,8 @@ impl Project {
         let file = self.component();
         let bytes = fs::read(&file).map_err(|error| Failure::at(&file, error))?;
         let hash = ComponentHash::of(&bytes);
-        let functions = client.functions();
+        // Signatures change with almost every edit, and the clients are generated again.
+        let functions = client.functions().allowing(Allow { signatures: true, ..Allow::default() });
         let uploaded = SchemaProgress::new(false)
             .run(REPEAT, async |show| functions.observed(show).upload(alias, bytes).await)
             .await;

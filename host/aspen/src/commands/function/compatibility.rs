@@ -1,17 +1,9 @@
-//! Checks for breaking changes when an alias is changed to point to another component.
+//! The options that allow a deployment to break callers, tables or timers.
 //!
-//! Guarantees that the alias keeps every function and signature unless the user allows breaking
-//! changes. Out of scope: rollbacks, which return to a component that callers have already used,
-//! and concurrent updates to one alias.
+//! Out of scope: the checks themselves, which the cluster makes.
 
 use aspen_client::tables::Allow;
-use aspen_client::{Client, ErrorKind, Manifest};
-use aspen_core::access::Permission;
-use aspen_toolchain::client_gen::interface::Interface;
 use clap::Args;
-
-use crate::commands::common::values::now;
-use crate::failure::Failure;
 
 /// The flags shared by commands that repoint an alias.
 #[derive(Debug, Args)]
@@ -49,57 +41,4 @@ impl Compatibility {
             ..self.timers.allow()
         }
     }
-
-    /// Rejects a component that would break callers of `name`, and shows the interface changes.
-    pub async fn check(
-        &self,
-        client: &Client,
-        name: &str,
-        new: &Manifest,
-        component: Option<&[u8]>,
-    ) -> Result<(), Failure> {
-        if self.allow_breaking {
-            return Ok(());
-        }
-        let before = match client.functions().describe(name).await {
-            Ok(before) => before,
-            // The alias is new.
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            // Let the upload fail instead, because its error names the required permission.
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => return Ok(()),
-            Err(error) => return Err(error.into()),
-        };
-        if new.breaks(&before).is_empty() {
-            return Ok(());
-        }
-        let old = interface(client, &before, None).await?;
-        let changes = interface(client, new, component).await?.breaking_changes(&old);
-        let message = format!(
-            "the new component would break callers of {name}:\n  {}\nuse a different alias, or \
-             pass --allow-breaking",
-            Vec::from_iter(changes).join("\n  ")
-        );
-        Err(Failure::other(message))
-    }
-}
-
-/// Returns a component's interface. Only the component itself has the type names, so it is
-/// downloaded unless the caller provides it. If the download is not possible, type names are
-/// generated.
-pub async fn interface(
-    client: &Client,
-    manifest: &Manifest,
-    component: Option<&[u8]>,
-) -> Result<Interface, Failure> {
-    let interface = Interface::new(manifest, component)?;
-    // The permission is checked first because a denied download would appear in the audit log.
-    if component.is_none()
-        && interface.has_named_types()
-        && let Ok((epoch, list)) = client.admin().access().await
-        && (epoch == 0 || list.is_whole() || !list.holders(&Permission::Backup, now()).is_empty())
-        && let Ok(component) = client.functions().download(manifest.component).await
-    {
-        return Ok(Interface::new(manifest, Some(&component))?);
-    }
-    Ok(interface)
 }

@@ -2,17 +2,19 @@
 
 use std::path::PathBuf;
 
-use aspen_client::{AliasTarget, Client, ComponentHash, ComponentRef, UploadProgress};
+use aspen_client::{AliasTarget, Client, ComponentHash, ComponentRef, Manifest, UploadProgress};
+use aspen_core::access::Permission;
 use aspen_functions::check;
+use aspen_toolchain::client_gen::interface::Interface;
 use clap::Args;
 use serde_json::{Value as Json, json};
 
 use crate::commands::common::names;
 use crate::commands::common::schema_progress::{
-    REPEAT, SchemaProgress, declared, print_plan, schema_text,
+    COMPLETES, REPEAT, SchemaProgress, declared, print_plan, schema_text,
 };
-use crate::commands::common::values::read_file;
-use crate::commands::function::compatibility::{Compatibility, TimerConsent, interface};
+use crate::commands::common::values::{now, read_file};
+use crate::commands::function::compatibility::{Compatibility, TimerConsent};
 use crate::commands::function::sign::SignatureOption;
 use crate::failure::Failure;
 use crate::print::{Table, emit, print_json, print_line, size, time as print_time, warn};
@@ -147,16 +149,10 @@ pub async fn upload(client: &Client, options: &Upload) -> Result<(), Failure> {
     let manifest =
         check(&bytes).map_err(|error| Failure::usage(format!("{}: {error}", file.display())))?;
     warn(&bytes, &manifest);
-    let compatible = compatibility.check(client, name, &manifest, Some(&bytes)).await;
     let functions = client.functions().allowing(compatibility.allow());
     if *plan {
-        let planned = print_plan(functions, name, &manifest, *json).await;
-        if let (Err(first), Err(_)) = (&compatible, &planned) {
-            eprintln!("aspen: {}", first.message);
-        }
-        return planned.and(compatible);
+        return print_plan(functions, name, bytes, *json).await;
     }
-    compatible?;
     signature.send(client, name, manifest.component).await?;
     let progress = SchemaProgress::new(*json);
     let sent = |UploadProgress { sent, total, .. }| {
@@ -242,9 +238,7 @@ pub async fn history(client: &Client, options: &History) -> Result<(), Failure> 
 pub async fn alias(client: &Client, options: &Alias) -> Result<(), Failure> {
     let Alias { name, component, compatibility, signature, json } = options;
     let hash = names::hash_of(client, component).await?;
-    let manifest = client.functions().describe(&sha256(hash)).await?;
-    compatibility.check(client, name, &manifest, None).await?;
-    signature.send(client, name, manifest.component).await?;
+    signature.send(client, name, hash).await?;
     let source = names::component(client, component).await?;
     let progress = SchemaProgress::new(*json);
     let deployed = progress.run(REPEAT, async |show| {
@@ -281,11 +275,14 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
         return Err(Failure::not_found(message));
     };
     // Repeating a rollback without --to could undo it.
-    let remedy = format!("resume with `aspen function rollback {name} --to {}`", short(component));
+    let remedy = format!(
+        "{COMPLETES}; to be sure, run `aspen function rollback {name} --to {}`",
+        short(component)
+    );
     let progress = SchemaProgress::new(*json);
     let functions = client.functions().allowing(timers.allow());
     progress
-        .run(&remedy, async |show| functions.observed(show).set_alias(name, component).await)
+        .run(&remedy, async |show| functions.observed(show).rollback(name, component).await)
         .await?;
     let text = format!("{name} is now {} (was {})", sha256(component), sha256(now));
     let component = component.to_string();
@@ -303,9 +300,7 @@ pub async fn canary(client: &Client, options: &Canary) -> Result<(), Failure> {
         if names::history(client, name).await?.current().component == to {
             return Err(Failure::other(format!("{name} already points to {}", sha256(to))));
         }
-        let manifest = client.functions().describe(&sha256(to)).await?;
-        compatibility.check(client, name, &manifest, None).await?;
-        signature.send(client, name, manifest.component).await?;
+        signature.send(client, name, to).await?;
         let deployed = progress.run(REPEAT, async |show| {
             let functions = client.functions().allowing(compatibility.allow()).observed(show);
             match source.name() {
@@ -372,6 +367,21 @@ pub async fn describe(client: &Client, options: &Describe) -> Result<(), Failure
         }));
     }
     print_line(&format!("component {} ({} bytes)", sha256(manifest.component), manifest.bytes))?;
-    print_line(&interface(client, &manifest, None).await?.lines().join("\n"))?;
+    print_line(&interface(client, &manifest).await?.lines().join("\n"))?;
     tables.iter().try_for_each(|table| print_line(&schema_text(table)))
+}
+
+/// Returns a component's interface. Only the component itself has the type names, so it is
+/// downloaded. If that is not possible, type names are generated.
+async fn interface(client: &Client, manifest: &Manifest) -> Result<Interface, Failure> {
+    let interface = Interface::new(manifest, None)?;
+    // The permission is checked first because a denied download would appear in the audit log.
+    if interface.has_named_types()
+        && let Ok((epoch, list)) = client.admin().access().await
+        && (epoch == 0 || list.is_whole() || !list.holders(&Permission::Backup, now()).is_empty())
+        && let Ok(component) = client.functions().download(manifest.component).await
+    {
+        return Ok(Interface::new(manifest, Some(&component))?);
+    }
+    Ok(interface)
 }

@@ -3,9 +3,15 @@
 //! Guarantees that every transaction validates the descriptor that it was planned for, so the steps
 //! of a former leader are harmless, and that frequently written rows cannot starve a job.
 
-use aspen_core::ids::Name;
-use aspen_core::state::{JobStep, Payer};
-use aspen_core::val::Val;
+use aspen_client::tables::batch::Batch;
+use aspen_client::tables::rewrite::{Rejections, Step, Task, Work, writes_per_key};
+use aspen_client::{Error, ErrorKind};
+use aspen_core::entry::{Command, Outcome};
+use aspen_core::function::{Call, CallScope};
+use aspen_core::ids::{ComponentHash, ComponentRef};
+use aspen_core::key::Key;
+use aspen_core::state::{JobWrite, Payer};
+use aspen_core::val::{Val, encode_vals};
 use aspen_tables::TableError;
 use aspen_tables::cbor::token::Token;
 use aspen_tables::codec::Output;
@@ -17,11 +23,6 @@ use aspen_tables::shadow;
 use aspen_tables::store::Store;
 use tokio::time::Instant;
 
-use super::batch::Batch;
-use super::rewrite::{Rejections, Step, Task, Work, writes_per_key};
-use crate::error::{Error, ErrorKind};
-use crate::options::ReadAt;
-
 /// Number of rejected rows that an error names.
 pub(super) const REJECTIONS_SHOWN: usize = 10;
 
@@ -30,8 +31,10 @@ pub(super) struct CopyRows<'a> {
     pub table: &'a Descriptor,
     pub target: &'a Descriptor,
     /// The component that declares the target, and its declaration.
-    pub alias: &'a Name,
+    pub component: ComponentHash,
     pub schema: &'a Schema,
+    /// The key scope and the fuel limit of the component's alias.
+    pub scope: &'a CallScope,
     pub removes_markers: bool,
     /// No transaction starts after this time.
     pub deadline: Option<Instant>,
@@ -75,7 +78,7 @@ impl Work for CopyRows<'_> {
                 rows.iter().filter_map(copy).collect()
             };
             let (rejections, transact) = step.batch.run(step.tables, work).await?;
-            let Err(error) = step.tables.client.commit_for(self.payer, transact).await else {
+            let Err(error) = step.tables.client().commit_for(self.payer, transact).await else {
                 return Ok(rejections);
             };
             // A row that has changed has a marker, so a later pass copies it.
@@ -110,7 +113,7 @@ impl CopyRows<'_> {
             step.tasks.iter().filter_map(|it| step.batch.stored(&it.key)).collect();
         let rows = if self.target.version == self.table.version || stored.is_empty() {
             let rows = stored.iter().map(|stored| Row::decode(self.target, stored));
-            rows.collect::<Result<_, _>>().map_err(Error::invalid)?
+            rows.collect::<Result<_, _>>().map_err(invalid)?
         } else {
             self.migrate(step, &stored).await?
         };
@@ -122,23 +125,24 @@ impl CopyRows<'_> {
     /// Runs the migration function as a query.
     async fn migrate(&self, step: &Step<'_>, stored: &[&[u8]]) -> Result<Vec<Row<'_>>, Error> {
         let Schema { name, fields, previous, encoding, .. } = self.schema;
-        let previous = previous.as_ref().ok_or_else(|| Error::invalid("no migration function"))?;
+        let previous = previous.as_ref().ok_or_else(|| invalid("no migration function"))?;
         let mut input = Output::new(*encoding);
         for token in [Token::Array(2), Token::Text(name), Token::Array(stored.len())] {
             input.token(token);
         }
         for stored in stored {
             let row = Row::decode(self.table, stored);
-            row.and_then(|row| row.project(&previous.fields, None, &mut input))
-                .map_err(Error::invalid)?;
+            row.and_then(|row| row.project(&previous.fields, None, &mut input)).map_err(invalid)?;
         }
         input.end_array();
         input.end_array();
-        let args = [Val::Bytes(input.finish().into())];
-        let client = step.tables.client;
-        let key = &step.tasks[0].key;
-        let reply = client.query(self.alias.as_str(), &previous.export, key, &args, ReadAt::Latest);
-        let malformed = || Error::invalid("the migration function returned malformed rows");
+        let args = encode_vals(&[Val::Bytes(input.finish().into())]).map_err(invalid)?;
+        let key = Key::new(&step.tasks[0].key).map_err(invalid)?;
+        // The call names the component by its hash, so no deployment can replace the function.
+        let component = ComponentRef::Hash(self.component);
+        let call = Call::new(key, component, previous.export.clone(), args);
+        let reply = step.tables.client().query_call(Call { scope: self.scope.clone(), ..call });
+        let malformed = || invalid("the migration function returned malformed rows");
         let Some(Val::Bytes(output)) = reply.await?.value else { return Err(malformed()) };
         let mut rest = &output[..];
         if Token::read(&mut rest).ok() != Some(Token::Array(stored.len())) {
@@ -183,12 +187,15 @@ impl Work for Clean<'_> {
         let (cleaned, transact) = step.batch.run(step.tables, work).await?;
         cleaned?;
         if step.batch.writes_copies {
-            return step.tables.client.commit_for(self.payer, transact).await.map(|_| vec![]);
+            return step.tables.client().commit_for(self.payer, transact).await.map(|_| vec![]);
         }
         let deleted_bytes = step.batch.bytes() as u64;
-        let cleanup = JobStep { transact, payer: self.payer, deleted_bytes, ..JobStep::default() };
-        step.tables.commit_step(step.shard, cleanup).await?;
-        Ok(vec![])
+        let write = JobWrite { transact, checks_quotas: false, payer: self.payer, deleted_bytes };
+        let command = Command::WriteForJob(write.into());
+        match step.tables.client().must_propose(step.shard, &command).await? {
+            Outcome::Committed { .. } => Ok(vec![]),
+            _ => Err(Error::new(ErrorKind::Conflict, "a key changed while it was cleaned up")),
+        }
     }
 }
 
@@ -196,7 +203,10 @@ fn check_current(step: &Step<'_>, table: &Descriptor) -> Result<(), Error> {
     if step.table.revision <= table.revision {
         return Ok(());
     }
-    let message =
-        format!("{} has a later schema of {}; cancel the job to repair it", step.shard, table.name);
+    let message = format!("{} has a later schema of {}; cancel the job", step.shard, table.name);
     Err(Error::new(ErrorKind::Unavailable, message))
+}
+
+fn invalid(reason: impl ToString) -> Error {
+    Error::new(ErrorKind::InvalidArgument, reason.to_string())
 }

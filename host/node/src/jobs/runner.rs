@@ -1,39 +1,46 @@
-//! Runs a schema change job. The leader of shard 0 does this with its own client.
+//! Runs a schema change job on the leader of shard 0.
 //!
-//! Each phase first gives every shard the current descriptors, then does its work, and then stores
-//! the next phase and descriptors in one entry. Guarantees that a job can be interrupted anywhere
-//! and continued by another node, that no row or alias changes before the job commits, and that
-//! each pause of writes is bounded. The design is in `docs/design/schema-changes.md`.
+//! Each phase first waits until every shard has installed the catalog, then does its work, and then
+//! stores the next phase and descriptors in one entry. Guarantees that a job can be interrupted
+//! anywhere and continued by another node, that no row or alias changes before the job commits, and
+//! that each pause of writes is bounded. The design is in `docs/design/schema-changes.md`.
 
 use std::time::Duration;
 
+use aspen_client::tables::rewrite::{Rejections, Task};
+use aspen_client::{Client, Error, ErrorKind, ReadAt, Scan, ScanOptions};
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::entry::Command;
-use aspen_core::function::Manifest;
-use aspen_core::ids::{ComponentHash, Name};
-use aspen_core::key::{KeyRange, escape};
-use aspen_core::refusal::Refusal;
-use aspen_core::state::{Job, JobFailure, JobPhase, JobSpec, JobStep, JobTask, Payer};
-use aspen_core::transaction::TransactionBuilder;
+use aspen_core::entry::{Command, Outcome};
+use aspen_core::function::{CallScope, Manifest};
+use aspen_core::ids::ComponentHash;
+use aspen_core::key::{Key, KeyRange, Value, escape};
+use aspen_core::placement::descriptor_key;
+use aspen_core::refusal::{Refusal, Resource};
+use aspen_core::state::{Catalog, Job, JobFailure, JobPhase, JobStep, JobTask, Payer};
 use aspen_net::Backoff;
+use aspen_protocol::{Consistency, ErrorReply};
 use aspen_tables::descriptor::{Descriptor, TableState};
 use aspen_tables::layout::{self, COPIES, MARKERS, ROWS, SHADOWS};
 use aspen_tables::row::Row;
-use aspen_tables::{evolve, shadow};
-use futures::future::{BoxFuture, join_all, try_join_all};
+use aspen_tables::shadow;
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::catalog::{COMMITTED, PRIMARY, key_of};
-use super::copy::{Clean, CopyRows, REJECTIONS_SHOWN};
-use super::dependents::{Deployment, schemas};
-use super::deploy::assign;
-use super::rewrite::{Rejections, Task};
-use crate::arguments::to_key;
-use crate::error::{Error, ErrorKind};
-use crate::handles::Tables;
-use crate::options::{ReadAt, ScanOptions};
-use crate::scan::Scan;
+use crate::access::check_signature;
+use crate::catalog::{
+    CatalogContext, CheckError, Dependents, await_layout, plan_table, schemas_of,
+};
+use crate::jobs::authority::Authority;
+use crate::jobs::copy::{Clean, CopyRows, REJECTIONS_SHOWN};
+use crate::replica::{Replica, failed};
+
+/// Sees every transaction that was prepared before the scan and commits. Unlike a snapshot or a
+/// linearizable scan, it does not need an instant at which no key in the range is locked.
+const COMMITTED: ReadAt = ReadAt::Stale(Duration::ZERO);
+
+/// How long a job waits for the shards to install the catalog before it reports those that lag.
+const DISTRIBUTION_WAIT: Duration = Duration::from_secs(10);
 
 /// The bounds of the number of keys between two checkpoints. For rows, the number doubles as long
 /// as they take less than [`CHUNK_TIME`], so that a slow migration function still shows progress.
@@ -53,43 +60,36 @@ const DOUBLINGS: u32 = 3;
 /// The time by which requests to slow or unavailable shards may extend a pause.
 const PAUSE_GRACE: Duration = Duration::from_secs(4);
 
-/// The interval at which a job that is copying rows checks whether it has been canceled.
+/// The interval at which a job that is copying rows checks that it may continue.
 const CANCEL_POLL: Duration = Duration::from_millis(250);
 
 struct Runner<'a> {
-    tables: Tables<'a>,
+    context: &'a CatalogContext,
+    /// The replica of shard 0.
+    replica: &'a Replica,
+    /// A client with the node's own key.
+    client: &'a Client,
     job: Job,
-    /// The authoritative descriptors of those of the job's tables that have one.
+    /// The catalog's descriptors of those of the job's tables that have one.
     descriptors: Vec<Descriptor>,
-    manifest: Option<Manifest>,
     /// The number of pauses that were too short.
     attempts: u32,
     chunk_rows: usize,
 }
 
-impl<'a> Tables<'a> {
-    /// Runs a job until it has finished. For use by nodes.
-    ///
-    /// # Errors
-    /// Fails if the job's record is unavailable. The job must then be run again.
-    #[doc(hidden)]
-    pub fn run_job(self, job: Job) -> BoxFuture<'a, Result<Job, Error>> {
-        Runner {
-            tables: self,
-            job,
-            descriptors: vec![],
-            manifest: None,
-            attempts: 0,
-            chunk_rows: CHUNK_KEYS_MIN,
-        }
-        .run()
-        .boxed()
-    }
+/// Runs a job until it has finished.
+///
+/// # Errors
+/// Fails if the job's record is unavailable. The job must then be run again.
+pub async fn run(context: &CatalogContext, replica: &Replica, job: Job) -> Result<Job, Error> {
+    let client = &(context.connect)().await?;
+    let descriptors = vec![];
+    let chunk_rows = CHUNK_KEYS_MIN;
+    Runner { context, replica, client, job, descriptors, attempts: 0, chunk_rows }.run().await
 }
 
 impl Runner<'_> {
     async fn run(mut self) -> Result<Job, Error> {
-        use ErrorKind::{FailedPrecondition, InvalidArgument, NotFound};
         let mut backoff = Backoff::new(Duration::from_millis(10), PAUSE);
         self.load().await?;
         while self.job.is_running() {
@@ -101,11 +101,10 @@ impl Runner<'_> {
                 continue;
             }
             let mut job = self.job.clone();
-            let may_fail = job.phase < JobPhase::Switching && job.failure.is_none();
-            if may_fail && matches!(error.kind(), FailedPrecondition | InvalidArgument | NotFound) {
+            if job.is_undecided() && is_permanent(&error) {
                 job.failure = Some(JobFailure::Rejected(error.to_string()));
                 self.store(job, vec![]).await?;
-            } else if may_fail && job.phase == JobPhase::Draining {
+            } else if job.is_undecided() && job.phase == JobPhase::Draining {
                 self.resume_writes().await?;
             } else {
                 job.error = Some(error.to_string());
@@ -118,28 +117,28 @@ impl Runner<'_> {
         Ok(self.job)
     }
 
+    /// Reads the job and its descriptors, as of the same entry.
     async fn load(&mut self) -> Result<(), Error> {
-        // The descriptors belong to the job if it is the same before and after reading them.
-        loop {
-            let job = self.tables.job(self.job.id).await?;
-            self.descriptors.clear();
+        self.replica.ready(Consistency::Linearizable).await.map_err(ErrorReply::from)?;
+        let id = self.job.id;
+        let read = self.replica.reader.fetch(move |view, _| {
+            let Some(job) = Job::all(view)?.into_iter().find(|job| job.id == id) else {
+                return Ok(None);
+            };
+            let mut tables = vec![];
             for name in &job.spec.tables {
-                match self.tables.stored(name, PRIMARY, ReadAt::Latest).await {
-                    Ok(stored) => self.descriptors.extend(stored.table),
-                    // Planning reports an invalid name or a corrupt descriptor.
-                    Err(it)
-                        if matches!(
-                            it.kind(),
-                            ErrorKind::FailedPrecondition | ErrorKind::InvalidArgument
-                        ) => {}
-                    Err(error) => return Err(error),
-                }
+                tables.extend(Catalog::table(view, name)?.map(|table| (name.clone(), table)));
             }
-            self.job = self.tables.job(job.id).await?;
-            if self.job == job {
-                return Ok(());
-            }
+            Ok(Some((job, tables)))
+        });
+        let (job, tables) = read.await.map_err(failed)?.ok_or(Refusal::BadJob)?;
+
+        self.job = job;
+        self.descriptors.clear();
+        for (name, table) in tables {
+            self.descriptors.push(Descriptor::decode(&name, table.as_bytes())?);
         }
+        Ok(())
     }
 
     fn run_phase(&mut self) -> BoxFuture<'_, Result<(), Error>> {
@@ -148,7 +147,7 @@ impl Runner<'_> {
                 self.enter(JobPhase::Cleaning, TableState::Cleaning).boxed()
             }
             JobPhase::Planning => self.plan().boxed(),
-            JobPhase::Copying => self.copy_unless_canceled().boxed(),
+            JobPhase::Copying => self.copy_unless_stopped().boxed(),
             JobPhase::Draining => self.drain().boxed(),
             JobPhase::Switching => self.switch().boxed(),
             JobPhase::Cleaning | JobPhase::Finished => self.clean().boxed(),
@@ -158,63 +157,75 @@ impl Runner<'_> {
     async fn plan(&mut self) -> Result<(), Error> {
         let live = self.descriptors.iter().filter(|table| table.is_live());
         let next = match &self.job.spec.task {
-            JobTask::DropTable => live.map(|it| it.entering(TableState::Dropping)).collect(),
-            JobTask::DropIndex(index) => live.map(|it| it.without_index(index)).collect(),
+            JobTask::DropTable => live.map(|table| table.entering(TableState::Dropping)).collect(),
+            JobTask::DropIndex(index) => live.map(|table| table.without_index(index)).collect(),
+            JobTask::CleanUp => vec![],
             JobTask::Deploy { .. } => {
+                // Every shard must have the component before it runs a migration function.
+                self.distribute().await?;
                 let targets = self.check().await?;
-                let copying = |target: &Descriptor| {
-                    let table = self.descriptor(&target.name).filter(|it| it.needs_copy(target))?;
-                    Some(table.copying_to(target.clone()))
-                };
-                let copying: Vec<_> = targets.iter().filter_map(copying).collect();
+                let mut copying = vec![];
+                for target in &targets {
+                    if let Some(table) = self.descriptor(&target.name)
+                        && table.needs_copy(target)
+                    {
+                        copying.push(table.copying_to(target.clone()));
+                    }
+                }
                 if !copying.is_empty() {
                     return self.advance(JobPhase::Copying, copying).await;
                 }
                 targets
             }
         };
-        self.advance(JobPhase::Switching, next).await
+        self.commit(next).await
     }
 
-    /// Checks that the deployment is possible and allowed. Returns the tables' next schemas.
-    async fn check(&mut self) -> Result<Vec<Descriptor>, Error> {
+    /// Checks that the deployment is still possible and allowed. Returns the tables' next schemas.
+    async fn check(&self) -> Result<Vec<Descriptor>, Error> {
+        let JobTask::Deploy { alias, component, canary, allow } = &self.job.spec.task else {
+            return Ok(vec![]);
+        };
+        let grant = self.authorize().await?.grant();
+        check_signature(&self.context.access, alias, *component).await?;
+
         let manifest = self.manifest().await?;
-        let (deployment, component, staging) = deployment(&self.job.spec)?;
-        let mut plans = vec![];
-        // The errors must not reveal what the deployer may not read.
-        for schema in schemas(&manifest)? {
+        let mut dependents =
+            Dependents::of(self.context, self.replica, &grant, alias, *allow).await?;
+        let mut targets = vec![];
+        for schema in schemas_of(&manifest)? {
             let name = &schema.name;
-            let table = self.tables.stored(name, PRIMARY, ReadAt::Latest).await?.table;
-            let plan = evolve::plan(table.as_ref(), &schema);
-            if self.job.spec.tables.contains(name) {
-                plans.push(plan?);
-            } else if !plan.is_ok_and(|plan| plan.target.is_none()) {
-                return Err(Error::precondition(format!("table {name} has changed; deploy again")));
+            let plan = plan_table(self.replica, &schema).await;
+            if !self.job.spec.tables.contains(name) {
+                // The job has no claim on this table, so another job may have changed it.
+                match plan {
+                    Ok(plan) if plan.target.is_none() => continue,
+                    Err(CheckError::Failed(error @ ErrorReply::Failed { .. })) => {
+                        return Err(error.into());
+                    }
+                    _ => return Err(rejection(format!("table {name} has changed; deploy again"))),
+                }
             }
-            if !table.is_some_and(|table| table.is_live()) {
+            let plan = plan?;
+            if !self.descriptor(name).is_some_and(Descriptor::is_live) {
                 self.check_empty(name).await?;
             }
+            dependents.check_table(&plan, *canary).await?;
+            targets.extend(plan.target);
         }
-        match self.tables.check_dependents(deployment, Some(&manifest), &plans).await {
-            Err(it) if it.kind() == ErrorKind::FailedPrecondition && !self.job.owner.is_admin() => {
-                return Err(Error::precondition(
-                    "the change would break aliases or pending timers; `aspen upload --plan` names \
-                     them to an administrator",
-                ));
-            }
-            checked => checked?,
-        }
-        let targets: Vec<_> = plans.into_iter().filter_map(|plan| plan.target).collect();
-        let functions = self.tables.client.functions();
-        if deployment.canary.is_some() {
-            functions.history(deployment.alias.as_str()).await?;
-        }
-        // This changes nothing, but fails unless every shard has the staged component.
-        let probe = assign(&staging, component, None, Some(staging.clone()));
-        if self.is_applied(&probe).await? || (targets.is_empty() && self.is_active().await?) {
-            return Ok(targets);
-        }
-        Err(unstaged())
+        dependents.check_timers(&manifest.functions).await?;
+        dependents.finish()?;
+        Ok(targets)
+    }
+
+    async fn authorize(&self) -> Result<Authority, Error> {
+        Ok(Authority::of(&self.context.access, &self.job, &self.descriptors).await?)
+    }
+
+    /// Commits the job with the tables' new schemas, if it is still authorized.
+    async fn commit(&mut self, next: Vec<Descriptor>) -> Result<(), Error> {
+        let _authority = self.authorize().await?;
+        self.advance(JobPhase::Switching, next).await
     }
 
     /// Keeps a new table from adopting keys that were written for another schema.
@@ -223,23 +234,19 @@ impl Runner<'_> {
         if self.up_to_last_key(before_schema.into()).await?.is_none() {
             return Ok(());
         }
-        Err(Error::precondition(format!(
+        Err(rejection(format!(
             "cannot create table {table}: an unfinished import has left keys; complete the import, \
              or run `aspen delete --prefix @table/{table}/ --force`"
         )))
     }
 
-    async fn copy_unless_canceled(&mut self) -> Result<(), Error> {
-        let tables = self.tables;
-        let id = self.job.id;
-        let canceled = async {
-            while !tables.job(id).await.is_ok_and(|job| job.failure.is_some()) {
-                sleep(CANCEL_POLL).await;
-            }
-        };
+    /// Copies rows until the job can drain, is canceled, or loses its authority.
+    async fn copy_unless_stopped(&mut self) -> Result<(), Error> {
+        let stopped =
+            await_stop(self.context, self.replica, self.job.clone(), self.descriptors.clone());
         tokio::select! {
             biased;
-            () = canceled => Err(Error::new(ErrorKind::Conflict, "the job was canceled")),
+            error = stopped => Err(error),
             copied = self.copy().boxed() => copied,
         }
     }
@@ -261,6 +268,7 @@ impl Runner<'_> {
         self.pass(ROWS, None).await?;
         self.distribute().await?;
         self.check().await?;
+        self.check_copies().await?;
         let mut previous = usize::MAX;
         loop {
             let started = Instant::now();
@@ -270,6 +278,27 @@ impl Runner<'_> {
             }
             previous = rows;
         }
+    }
+
+    /// Fails if a forced write has replaced a shard's descriptor. That shard may then not have
+    /// marked the rows that changed.
+    async fn check_copies(&self) -> Result<(), Error> {
+        for table in self.descriptors.iter().filter(|table| table.target.is_some()) {
+            let shards: Vec<_> = self.client.router().all().collect();
+            let keys = shards.iter().map(|shard| descriptor_key(&table.name, *shard));
+            let keys = keys.collect::<Result<Vec<_>, _>>().map_err(rejection)?;
+            let copies = self.client.get_many(keys, ReadAt::Latest).await?.records;
+            let expected = table.encode();
+            for (shard, copy) in shards.into_iter().zip(copies) {
+                if copy.is_none_or(|copy| copy.value.as_bytes() != expected) {
+                    let name = &table.name;
+                    return Err(rejection(format!(
+                        "{shard} had a corrupt schema of {name}; deploy again"
+                    )));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Copies the last changed rows while writes are paused, and commits the job.
@@ -292,18 +321,19 @@ impl Runner<'_> {
             return self.resume_writes().await;
         }
         let mut next = vec![];
-        for schema in schemas(&self.manifest().await?)? {
+        for schema in schemas_of(&self.manifest().await?)? {
             match self.descriptor(&schema.name) {
                 Some(table) if table.target.is_some() => {
                     next.push(table.entering(TableState::Switching));
                 }
-                table if self.job.spec.tables.contains(&schema.name) => {
-                    next.extend(evolve::plan(table, &schema)?.target);
+                // The job also makes the changes that need no copy.
+                _ if self.job.spec.tables.contains(&schema.name) => {
+                    next.extend(plan_table(self.replica, &schema).await?.target);
                 }
                 _ => {}
             }
         }
-        self.advance(JobPhase::Switching, next).await
+        self.commit(next).await
     }
 
     async fn resume_writes(&mut self) -> Result<(), Error> {
@@ -314,13 +344,10 @@ impl Runner<'_> {
     /// Activates the component once every shard has the new schema, and resumes writes.
     async fn switch(&mut self) -> Result<(), Error> {
         self.distribute().await?;
-        if let Ok((Deployment { alias, canary, .. }, component, staging)) =
-            deployment(&self.job.spec)
-            && !self.is_applied(&assign(alias, component, canary, Some(staging))).await?
-            && !self.is_active().await?
-        {
-            let reason = format!("the tables have their new schema, but {}", unstaged());
-            self.job.failure = Some(JobFailure::Rejected(reason));
+        if self.job.pending.is_some() {
+            // The next round of this phase waits until every shard has the alias.
+            let job = Job { error: None, ..self.job.clone() };
+            return self.propose(JobStep { job, tables: vec![], activates: true }).await;
         }
         self.enter(JobPhase::Cleaning, TableState::Cleaning).await
     }
@@ -328,9 +355,6 @@ impl Runner<'_> {
     /// Removes what the change has made obsolete or, after a failure, what it has built.
     async fn clean(&mut self) -> Result<(), Error> {
         self.distribute().await?;
-        if let Some(staging) = self.job.spec.staging() {
-            self.tables.client.functions().unchecked().remove_alias(staging.as_str()).await?;
-        }
         let mut next = vec![];
         for table in self.descriptors.clone() {
             next.push(table.entering(match table.state {
@@ -349,14 +373,20 @@ impl Runner<'_> {
         if !next.is_empty() {
             return self.advance(JobPhase::Cleaning, next).await;
         }
-        self.advance(JobPhase::Finished, vec![]).await
+
+        // Every shard keeps the descriptor of a dropped table, so the catalog need not.
+        let dropped = self.descriptors.iter().filter(|table| table.state == TableState::Dropped);
+        let tables = dropped.map(|table| (table.name.clone(), None)).collect();
+        let job = Job { phase: JobPhase::Finished, error: None, ..self.job.clone() };
+        self.propose(JobStep { job, tables, activates: false }).await
     }
 
     async fn delete(&mut self, table: &Descriptor, range: KeyRange) -> Result<(), Error> {
         let work = Clean { table, payer: Payer { owner: self.job.owner, is_urgent: false } };
         let mut scan = self.scan(range).await?;
         while let Some(keys) = next_chunk(&mut scan, CHUNK_KEYS_MAX).await? {
-            let rejected = self.tables.rewrite(&table.name, &work, tasks(&keys)).await?.pop();
+            let rejected =
+                self.client.tables().rewrite(&table.name, &work, tasks(&keys)).await?.pop();
             if let Some((_, error)) = rejected {
                 return Err(error.into());
             }
@@ -368,9 +398,8 @@ impl Runner<'_> {
 
     /// Copies the rows after the cursor, or the rows that have a marker. Returns their number.
     async fn pass(&mut self, keys: &str, deadline: Option<Instant>) -> Result<usize, Error> {
-        let schemas = schemas(&self.manifest().await?)?;
-        let (_, _, staging) = deployment(&self.job.spec)?;
-        let alias = &staging;
+        let schemas = schemas_of(&self.manifest().await?)?;
+        let component = self.component()?;
         let removes_markers = keys == MARKERS;
         let payer =
             Payer { owner: self.job.owner, is_urgent: self.job.phase == JobPhase::Draining };
@@ -378,7 +407,6 @@ impl Runner<'_> {
         for table in &self.descriptors.clone() {
             let schema = schemas.iter().find(|schema| schema.name == table.name);
             let Some((target, schema)) = table.target.as_deref().zip(schema) else { continue };
-            let work = CopyRows { table, target, alias, schema, removes_markers, deadline, payer };
             let mut range = part(table, keys);
             if let Some(cursor) = self.job.cursor.as_ref().filter(|_| !removes_markers) {
                 range.start = KeyRange::all().after(cursor).start.max(range.start);
@@ -387,9 +415,21 @@ impl Runner<'_> {
             let mut scan = self.scan(range).await?;
             while let Some(chunk) = next_chunk(&mut scan, self.chunk_rows).await? {
                 let started = Instant::now();
+                let scope = &self.migration_scope().await?;
+                let work = CopyRows {
+                    table,
+                    target,
+                    component,
+                    schema,
+                    scope,
+                    removes_markers,
+                    deadline,
+                    payer,
+                };
                 let rows: Vec<_> =
                     chunk.iter().map(|it| layout::sibling(&table.name, ROWS, it)).collect();
-                let rejections = self.tables.rewrite(&table.name, &work, tasks(&rows)).await;
+                let rejections =
+                    self.client.tables().rewrite(&table.name, &work, tasks(&rows)).await;
                 let rejections = rejections.map_err(over_quota)?;
                 if !rejections.is_empty() && is_injected(Bug::UnvalidatedSwitch) {
                     return Ok(0);
@@ -402,7 +442,7 @@ impl Runner<'_> {
                 count += rows.len();
                 self.job.rows = self.job.rows.saturating_add(rows.len() as u64);
                 if !removes_markers {
-                    self.job.cursor = rows.last().map(to_key).transpose()?;
+                    self.job.cursor = rows.last().map(Key::new).transpose().map_err(rejection)?;
                 }
                 match deadline {
                     None => self.advance(self.job.phase, vec![]).await?,
@@ -414,6 +454,15 @@ impl Runner<'_> {
         Ok(count)
     }
 
+    /// Returns the limits of a call of the job's alias, under which its migration function runs.
+    async fn migration_scope(&self) -> Result<CallScope, Error> {
+        let keys = self.authorize().await?.scope.map(|scope| scope.read);
+        let name = self.job.spec.alias().cloned().ok_or(Refusal::BadJob)?;
+        let alias = self.replica.reader.fetch(move |view, _| view.components().alias(&name));
+        let fuel_limit = alias.await.map_err(failed)?.and_then(|alias| alias.fuel_limit);
+        Ok(CallScope { keys, fuel_limit, ..CallScope::default() })
+    }
+
     /// Ends a range at its last key, so that appended rows cannot prolong a pass. Returns `None` if
     /// the range has no keys.
     async fn up_to_last_key(&self, range: KeyRange) -> Result<Option<KeyRange>, Error> {
@@ -421,7 +470,7 @@ impl Runner<'_> {
             return Ok(None);
         }
         let options = ScanOptions::default().at(COMMITTED).keys_only(true).reverse(true).limit(1);
-        let last = self.tables.client.scan_all(range.clone(), options).await?.pop();
+        let last = self.client.scan_all(range.clone(), options).await?.pop();
         Ok(last.map(|last| range.up_to(&last.key, false)))
     }
 
@@ -441,52 +490,39 @@ impl Runner<'_> {
         message += ", and deploy again (nothing has changed; later rows were not checked):";
         rejections.sort_by_key(|(position, _)| *position);
         for (position, error) in rejections.iter().take(REJECTIONS_SHOWN) {
-            let stored = self.tables.client.get(&keys[*position]).await?;
+            let stored = self.client.get(&keys[*position]).await?;
             let row = stored.and_then(|it| Row::decode(table, it.value.as_bytes()).ok());
             let row = row.map_or(escape(&keys[*position]), |row| row.describe(&table.key));
             message += &format!("\n  row {row}: {error}");
         }
-        Ok(Error::precondition(message))
+        Ok(rejection(message))
     }
 
     async fn scan(&self, range: KeyRange) -> Result<Scan, Error> {
-        self.tables.client.scan(range, ScanOptions::default().at(COMMITTED).keys_only(true)).await
+        self.client.scan(range, ScanOptions::default().at(COMMITTED).keys_only(true)).await
     }
 
-    async fn manifest(&mut self) -> Result<Manifest, Error> {
-        if self.manifest.is_none() {
-            self.manifest = self.tables.manifest(deployment(&self.job.spec)?.1).await?;
-        }
-        self.manifest.clone().ok_or_else(unstaged)
+    fn component(&self) -> Result<ComponentHash, Error> {
+        Ok(self.job.pending.as_ref().ok_or(Refusal::BadJob)?.component)
     }
 
-    /// Updates an alias on every shard. Returns false if a shard lacks the staged component.
-    async fn is_applied(&self, command: &Command) -> Result<bool, Error> {
-        let client = self.tables.client;
-        let propose = |shard| async move {
-            match client.must_propose(shard, command).await {
-                Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-                result => result.map(|_| true),
-            }
-        };
-        Ok(!try_join_all(client.router().all().map(propose)).await?.contains(&false))
-    }
-
-    /// Returns true if an equal, concurrent deployment has activated the component. Its job has
-    /// then also removed the staging alias.
-    async fn is_active(&self) -> Result<bool, Error> {
-        let (Deployment { alias, canary, .. }, component, _) = deployment(&self.job.spec)?;
-        let all = self.tables.client.functions().list().await?;
-        Ok(canary.is_none() && all.iter().any(|it| it.name == *alias && it.component == component))
+    async fn manifest(&self) -> Result<Manifest, Error> {
+        Ok(self.context.manifest(self.replica, self.component()?).await?)
     }
 
     fn descriptor(&self, name: &str) -> Option<&Descriptor> {
         self.descriptors.iter().find(|table| table.name == name)
     }
 
+    /// Waits until every shard has installed the catalog, and so the job's last step.
     async fn distribute(&self) -> Result<(), Error> {
-        let all: Vec<_> = self.descriptors.iter().map(|it| self.tables.distribute(it)).collect();
-        join_all(all).await.into_iter().collect::<Result<(), _>>()?;
+        let until = Instant::now() + DISTRIBUTION_WAIT;
+        while let Some(lagging) = await_layout(&self.context.node, self.replica).await.first() {
+            if Instant::now() >= until {
+                let message = format!("waiting for {} to install the catalog", lagging.shard);
+                return Err(Error::new(ErrorKind::Unavailable, message));
+            }
+        }
         // A call writes a replicated table under the descriptor of its own shard, and may not have
         // locked the row yet. This scan waits for the calls that saw an earlier descriptor.
         for table in self.descriptors.iter().filter(|table| table.replicated) {
@@ -511,37 +547,67 @@ impl Runner<'_> {
 
     /// Stores the job and descriptors in one entry, unless the job has changed.
     async fn store(&mut self, job: Job, next: Vec<Descriptor>) -> Result<(), Error> {
-        let mut transaction = TransactionBuilder::new();
-        for table in &next {
-            transaction = transaction.write(key_of(&table.name, PRIMARY)?, table.encode());
+        let mut tables = vec![];
+        for table in next {
+            let descriptor = Value::new(table.encode()).map_err(rejection)?;
+            tables.push((table.name, Some(descriptor)));
         }
-        // Only a new table counts against a quota here: a schema's size is bounded.
-        let checks_quotas = next.iter().any(|table| self.descriptor(&table.name).is_none());
-        let transact =
-            if next.is_empty() { Default::default() } else { transaction.build()?.into() };
-        let step = JobStep {
-            job: Some(job.clone()),
-            transact,
-            checks_quotas,
-            payer: Payer { owner: job.owner, is_urgent: true },
-            deleted_bytes: 0,
-        };
-        self.tables.commit_step(Job::SHARD, step).await.map_err(over_quota)?;
-        self.job = Job { revision: job.revision + 1, ..job };
-        self.descriptors.retain(|table| next.iter().all(|it| it.name != table.name));
-        self.descriptors.extend(next);
-        // One cursor covers all tables, because their keys have the order of their names.
-        self.descriptors.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(())
+        self.propose(JobStep { job, tables, activates: false }).await
+    }
+
+    /// Commits a step. It goes through the client, so that its time follows that of the copied rows.
+    async fn propose(&mut self, step: JobStep) -> Result<(), Error> {
+        let revision = step.job.revision + 1;
+        let outcome =
+            self.client.must_propose(Job::SHARD, &Command::AdvanceJob(step.into())).await?;
+        if let Outcome::CatalogChanged { .. } = outcome {
+            let before = self.job.clone();
+            self.load().await?;
+            if self.job.revision == revision {
+                return Ok(());
+            }
+            self.job = before;
+        }
+        // The job was canceled, or another leader has taken a step.
+        Err(Error::new(ErrorKind::Conflict, "the job has changed"))
     }
 }
 
-/// Returns the deployment that a job makes, with its component and staging alias.
-fn deployment(spec: &JobSpec) -> Result<(Deployment<'_>, ComponentHash, Name), Error> {
-    let JobTask::Deploy { ref alias, component, canary, allow } = spec.task else {
-        return Err(Error::invalid("the job is not a deployment"));
-    };
-    Ok((Deployment { alias, canary, allow }, component, alias.staging(component.as_bytes())))
+/// Returns once a job that is copying rows must stop, with the reason.
+async fn await_stop(
+    context: &CatalogContext,
+    replica: &Replica,
+    job: Job,
+    tables: Vec<Descriptor>,
+) -> Error {
+    loop {
+        sleep(CANCEL_POLL).await;
+        let jobs = replica.reader.fetch(|view, _| Job::all(view)).await.unwrap_or_default();
+        if jobs.iter().any(|other| other.id == job.id && other.failure.is_some()) {
+            return Error::new(ErrorKind::Conflict, "the job was canceled");
+        }
+        if let Err(CheckError::Refused(refusal)) =
+            Authority::of(&context.access, &job, &tables).await
+        {
+            return refusal.into();
+        }
+    }
+}
+
+/// Returns true if an error will recur, so that a job which has not committed must be undone.
+fn is_permanent(error: &Error) -> bool {
+    use ErrorKind::{FailedPrecondition, InvalidArgument, NotFound};
+    matches!(error.kind(), FailedPrecondition | InvalidArgument | NotFound)
+        || matches!(error.reply(), Some(ErrorReply::Unsigned { .. }))
+        || matches!(
+            error.refusal(),
+            Some(Refusal::CatalogFull | Refusal::OverShare { resource: Resource::CatalogBytes })
+        )
+}
+
+/// Returns an error that makes the job fail.
+fn rejection(reason: impl ToString) -> Error {
+    Error::new(ErrorKind::FailedPrecondition, reason.to_string())
 }
 
 fn part(table: &Descriptor, part: &str) -> KeyRange {
@@ -557,16 +623,12 @@ fn tasks(keys: &[Vec<u8>]) -> Vec<Task> {
     keys.iter().cloned().enumerate().map(|(position, key)| Task { position, key }).collect()
 }
 
-fn unstaged() -> Error {
-    Error::precondition("the staged component has been removed; deploy it again")
-}
-
 /// Makes an exceeded quota fail the job. Waiting would keep the table's own writes over the quota.
 fn over_quota(error: Error) -> Error {
     if !matches!(error.refusal(), Some(Refusal::OverQuota { .. })) {
         return error;
     }
-    Error::precondition(format!(
+    rejection(format!(
         "{error}; a schema change needs space for a second copy of the rows and the new indexes"
     ))
 }
