@@ -129,13 +129,13 @@ impl Restorable {
         &self.metadata.policy
     }
 
-    /// Reads the records as a restore does, and returns their size and hash.
-    pub fn hash(self) -> Result<(Totals, RecordsHash), BackupError> {
+    /// Reads the records as a restore does, and returns what it would report.
+    pub fn dry_run(self) -> Result<Restored, BackupError> {
         ensure!(!self.spans_reshard(), ReshardedSnafu);
         for (hash, files) in &self.components {
             read_component(files, hash)?;
         }
-        self.read().map(|read| (read.totals, read.hash))
+        self.read()
     }
 
     fn read(self) -> Result<Restored, BackupError> {

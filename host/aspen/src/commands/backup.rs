@@ -25,7 +25,8 @@ use crate::commands::common::values::{interval, past, rate};
 use crate::failure::Failure;
 use crate::print::{emit, exact_time, print_json, print_line, size};
 use aspen_backup::{
-    self as backup, CheckReport, Files, FollowEvent, FollowOptions, Keys, Restorable, Totals,
+    self as backup, CheckReport, Files, FollowEvent, FollowOptions, Keys, Restorable, Restored,
+    Totals,
 };
 use aspen_server::metrics::{replace_file, text_of_backup};
 
@@ -277,9 +278,7 @@ pub fn check(options: &Check) -> Result<(), Failure> {
             backup::check(&files, |size| bar.add(size))?;
         return bar.end("valid", options.json, totals, hash, &ranges, &differences);
     };
-    let restore_point = Restorable::find(&files, Some(at))?;
-    let differences = restore_point.differences().to_vec();
-    let (totals, hash) = restore_point.hash()?;
+    let Restored { totals, hash, differences } = Restorable::find(&files, Some(at))?.dry_run()?;
     bar.end("valid", options.json, totals, Some(hash), &[(at, at)], &differences)
 }
 
