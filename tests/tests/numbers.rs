@@ -149,6 +149,7 @@ fn documents_on_functions() -> Vec<Phrase> {
             "components, aliases | {} of each; {} large components; {} versions per alias",
             vec![n(COMPONENTS_MAX), n(LARGE_COMPONENTS_MAX), n(ALIAS_HISTORY_MAX)],
         ),
+        ("default key scopes exceed {}", vec![bytes(ALIAS_BYTES_MAX)]),
         ("log lines | {} of {} bytes", vec![n(LOG_LINES_MAX), n(LOG_LINE_BYTES_MAX)]),
         (
             "timers | {} per shard; arguments up to {}",
@@ -178,7 +179,7 @@ fn documents_on_large_components() -> Vec<Phrase> {
                 bytes(UPLOAD_PART_BYTES_MAX),
             ],
         ),
-        ("| components per shard | {} | {} |", vec![n(COMPONENTS_MAX), n(LARGE_COMPONENTS_MAX)]),
+        ("| components per cluster | {} | {} |", vec![n(COMPONENTS_MAX), n(LARGE_COMPONENTS_MAX)]),
         (
             large_fuel,
             vec![
@@ -280,7 +281,10 @@ fn on_disk() -> Vec<Phrase> {
     let store = |name| constant("host/store/src/limits.rs", name);
     let log = node("LOG_BYTES_MAX");
     vec![
-        ("A shard has up to {} quotas", vec![n(QUOTAS_MAX)]),
+        ("A cluster has up to {} quotas", vec![n(QUOTAS_MAX)]),
+        ("| quotas | {} |", vec![n(QUOTAS_MAX)]),
+        ("quotas, without components | {}", vec![bytes(CATALOG_BYTES_MAX)]),
+        ("The records total at most {}", vec![bytes(CATALOG_BYTES_MAX)]),
         ("the last {} signatures", vec![n(SIGNATURES_MAX)]),
         ("the last {} events of each kind", vec![n(AUDIT_EVENTS_MAX)]),
         ("Above {} distinct denials", vec![n(node("AUDIT_WAITING_MAX"))]),

@@ -27,7 +27,9 @@ export class Functions {
 
   /**
    * Uploads a component, points `alias` to it, and returns its hash. The options confirm effects
-   * that would otherwise prevent the deployment, as the flags of `aspen upload` do.
+   * that would otherwise prevent the deployment, as the flags of `aspen upload` do. Removing a
+   * function or changing its signature needs `allowBreaking`. An interrupted upload either
+   * completes or changes nothing.
    *
    * @param {string} alias
    * @param {Uint8Array | ArrayBuffer} component

@@ -330,7 +330,8 @@ class Functions:
         """Uploads a component (bytes or a path), points ``alias`` to it, and returns its hash.
 
         The keywords confirm effects that would otherwise prevent the deployment, as the flags of
-        ``aspen upload`` do.
+        ``aspen upload`` do. Removing a function or changing its signature needs ``allow_breaking``.
+        An interrupted upload either completes or changes nothing.
         """
         allow = (allow_breaking, allow_data_loss, allow_failing_timers)
         digest = self._inner.upload(alias, _arguments.component(component), allow, self._loop)
