@@ -20,7 +20,7 @@ mod catalog;
 mod model;
 mod hash;
 
-pub use catalog::{Catalog, CatalogItem, CatalogUpdate, HeldComponents, ItemName};
+pub use catalog::{Catalog, CatalogItem, CatalogRecord, CatalogUpdate, HeldComponents, ItemName};
 pub use change_log::{ChangeLog, ChangeLogStatus, Retention};
 pub use hash::{StateHash, Verification, hash_state};
 pub use internal::Internal;

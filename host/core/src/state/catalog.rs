@@ -87,8 +87,8 @@ pub struct HeldComponents {
 }
 
 /// The payload of an item's record.
-#[derive(Serialize, Deserialize)]
-struct Stored {
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CatalogRecord {
     /// The version that last changed the item.
     version: CatalogVersion,
     item: CatalogItem,
@@ -105,7 +105,7 @@ impl Catalog {
 
     /// Reads an item.
     pub fn get(view: &dyn View, name: &ItemName) -> Result<Option<CatalogItem>, HostError> {
-        Ok(read_payload(view, &name.key())?.map(|stored: Stored| stored.item))
+        Ok(read_payload(view, &name.key())?.map(|stored: CatalogRecord| stored.item))
     }
 
     /// Returns the principal whose share an item counts against.
@@ -134,7 +134,7 @@ impl Catalog {
 
         let mut items = vec![];
         for value in values {
-            let stored: Stored = payload_of(&value)?;
+            let stored: CatalogRecord = payload_of(&value)?;
             if stored.version > after {
                 items.push(stored.item);
             }
@@ -148,7 +148,7 @@ impl Catalog {
         name: &ItemName,
         after: CatalogVersion,
     ) -> Result<bool, HostError> {
-        match read_payload::<Stored>(view, &name.key())? {
+        match read_payload::<CatalogRecord>(view, &name.key())? {
             Some(stored) => Ok(stored.version > after),
             None => Ok(Catalog::read(view)?.last_removal > after),
         }
@@ -183,7 +183,7 @@ impl CatalogItem {
     /// Decodes a record, if it is that of an item.
     pub fn of_record(key: &Key, value: &Value) -> Option<CatalogItem> {
         let (Kind::Catalog, [_, ..]) = key.internal_parts()? else { return None };
-        payload_of(value).ok().map(|stored: Stored| stored.item)
+        payload_of(value).ok().map(|stored: CatalogRecord| stored.item)
     }
 
     pub fn name(&self) -> ItemName {
@@ -200,7 +200,7 @@ impl CatalogItem {
     /// counts against the share of `owner`.
     pub fn into_record(self, version: CatalogVersion, owner: Owner) -> (Key, Value) {
         let key = self.name().key();
-        let payload = encode(&Stored { version, item: self });
+        let payload = encode(&CatalogRecord { version, item: self });
         (key, Internal::new(owner, None, payload).to_value())
     }
 }
