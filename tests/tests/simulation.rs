@@ -69,6 +69,9 @@ const SLOW_FOLLOWER: &str =
 /// The arguments for the scenario in which one tenant attacks the others.
 const HOSTILE: &str = "--scenario hostile";
 
+/// The arguments for the scenario in which clients die while they change the catalog.
+const CATALOG: &str = "--scenario catalog";
+
 /// The simulator, with the components that its runs upload, built once for all tests.
 struct Simulator {
     components: PathBuf,
@@ -316,6 +319,11 @@ fn simulation_indexes_match_their_table_through_schema_changes() {
 }
 
 #[test]
+fn simulation_catalog_changes_complete_without_their_client() {
+    Simulator::build().must_pass(&[CATALOG], SCENARIO_SEEDS);
+}
+
+#[test]
 fn simulation_finds_every_injected_bug() {
     let simulator = Simulator::build();
     println!("bugs ({}):", simulator.share.variable());
@@ -396,7 +404,9 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::ManifestFirst | Bug::ForgetStart | Bug::IgnoreHole | Bug::EndLeases => {
             "--workload restores"
         }
-        Bug::LateCatalog | Bug::TrustChecksums => "--workload restores",
+        Bug::TrustChecksums => "--workload restores",
+        Bug::StaleCatalog | Bug::UnpolledCatalog | Bug::EarlyCatalogReply => CATALOG,
+        Bug::SkipRemovedShards | Bug::KeepRemovedItems | Bug::UnfencedDeployment => CATALOG,
         Bug::ClientMovesClock | Bug::OwnerlessLease | Bug::OrphanTimer => HOSTILE,
         Bug::UnsharedViews | Bug::RawErrors => HOSTILE,
         Bug::AbortOnRecovery => "--scenario recovery",
@@ -419,7 +429,6 @@ fn reshard_conditions(bug: Bug) -> Option<String> {
         Bug::WatchWithoutBarrier | Bug::WatchSkipsStart => "watches",
         Bug::EarlySwitchTime => "pointintime",
         Bug::RefuseBeforeSession => "counters",
-        Bug::StaleAliases => "versions",
         Bug::UncountedImports => "quotas",
         Bug::LateImport
         | Bug::ImportAfterSwitch

@@ -12,6 +12,7 @@
 //! | `leases` | keys expire with their leases, based on entry time | on each read of such a key |
 //! | `clocks` | entry time is near true time, even if one clock is an hour off | likewise |
 //! | `staleness` | a stale read is not older than its bound | on each read |
+//! | `catalog` | every shard installs the latest catalog | at the end |
 //! | `leaks` | no session or lease is leaked | at the end |
 //! | `liveness` | every shard is available once all faults are healed | at the end |
 //!
@@ -19,6 +20,7 @@
 //! with a panic that identifies the invariant and the location.
 
 pub mod acknowledged;
+pub mod catalog;
 pub mod clocks;
 pub mod elections;
 pub mod leaks;

@@ -203,6 +203,12 @@ impl Plan {
                 // The held steps would time out if the clocks delayed the historical reads.
                 self.skew_ms = self.skew_ms.min(50);
             }
+            Scenario::Catalog => {
+                self.workloads.clear();
+                // With five nodes, some leaders have no replica of shard 0.
+                (self.nodes, self.shards, self.loss) = ([3, 5][(self.seed % 2) as usize], 3, 0.0);
+                self.latency = (Duration::from_micros(200), Duration::from_millis(5));
+            }
             Scenario::Overlap => {
                 self.workloads.clear();
                 (self.nodes, self.shards, self.loss) = (5, 5, 0.0);

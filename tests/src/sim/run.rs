@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::addresses::CLIENTS;
 use super::backlog::saturate_links;
+use super::catalog::interrupt_each_change;
 use super::cluster::SimCluster;
 use super::comeback::come_back_empty;
 use super::directories::mishandle_directories;
@@ -19,6 +20,7 @@ use super::diverge::diverge;
 use super::faults::Attack;
 use super::flood::outpace_the_copy;
 use super::hostile::attack_tenants;
+use super::invariants::catalog::await_same_catalog;
 use super::invariants::{leaks, liveness, replicas};
 use super::learner::outpace_the_learner;
 use super::operator::{lose_the_replacement, roll_back};
@@ -57,8 +59,7 @@ pub async fn run(
     }
     let client = harness_client(&cluster, &plan).await;
     let site = Site::new(&cluster, &plan, components, &trace, 1);
-    // Each lost datagram costs a timeout. An upload to many shards then rarely ends within one
-    // request, and repeating the setup can take most of the run.
+    // Each lost datagram costs a timeout, so the setup of many shards could take most of the run.
     if plan.shards > 4 {
         set_datagram_loss(&plan, 0.0);
     }
@@ -98,6 +99,7 @@ pub async fn run(
         Some(Scenario::Overlap) => overlap_in_a_group(&site, &client).await,
         Some(Scenario::Flood) => outpace_the_copy(&site, &client).await,
         Some(Scenario::Learner) => outpace_the_learner(&site, &client).await,
+        Some(Scenario::Catalog) => interrupt_each_change(&site, &client).await,
         None if plan.reshards => {
             let attack = Attack::new(&cluster, &plan, &trace).run(&client);
             futures::join!(attack, reshard_repeatedly(&site, &client));
@@ -115,6 +117,7 @@ pub async fn run(
         (work.check)(client.clone()).await;
     }
     leaks::nothing_stays(&cluster).await;
+    await_same_catalog(&cluster).await;
     cluster.converge().await;
     leaks::sessions(&cluster).await;
     replicas::stored_alike(&client, cluster.groups()).await;

@@ -53,11 +53,13 @@ pub enum Scenario {
     Flood,
     /// A replica moves while its shard is at the maximum throughput.
     Learner,
+    /// A client dies after each request of a deployment or another change of the catalog.
+    Catalog,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 25] = [
+    pub const ALL: [Scenario; 26] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -83,5 +85,6 @@ impl Scenario {
         Scenario::Overlap,
         Scenario::Flood,
         Scenario::Learner,
+        Scenario::Catalog,
     ];
 }

@@ -200,7 +200,7 @@ async fn check(client: Client, files: Files) {
 }
 
 fn hash(files: &Files, time: Timestamp) -> Result<RecordsHash, BackupError> {
-    Ok(Restorable::find(files, Some(time))?.hash()?.1)
+    Ok(Restorable::find(files, Some(time))?.dry_run()?.hash)
 }
 
 /// Restores a point in time on a new node, and checks its values, versions and leases both
@@ -209,7 +209,7 @@ async fn restore(client: &Client, files: &Files, time: Timestamp, shards: u16) -
     let directory = files.directory().with_file_name(format!("restored-{shards}"));
     let store = aspen_node::open_sharded(directory, shards).await.unwrap();
     let point = Restorable::find(files, Some(time)).unwrap();
-    let hash = point.restore(store.node(), true, drop).await.unwrap();
+    let hash = point.restore(store.node(), true, drop).await.unwrap().hash;
     sleep(Duration::from_secs(2)).await;
     let restored = store.client();
     let scan = || restored.scan_all(KeyRange::prefix("saved/"), ScanOptions::default());

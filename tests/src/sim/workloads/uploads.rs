@@ -9,6 +9,7 @@ use aspen_core::refusal::Refusal;
 use madsim::time::{sleep, timeout};
 
 use crate::guests::padded;
+use crate::sim::catalog::any_signatures;
 use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 /// Two example components. Only the first exports `touch`, and only the second exports `place`.
@@ -42,7 +43,8 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
                 component = padded(&component, COMPONENT_BYTES_MAX + turn);
             }
             let bytes = component.len();
-            match timeout(LARGE_PATIENCE, worker.client.functions().upload(NAME, component)).await {
+            let functions = worker.client.functions().allowing(any_signatures());
+            match timeout(LARGE_PATIENCE, functions.upload(NAME, component)).await {
                 Ok(Ok(hash)) => worker.log(format_args!("upload {hash}, {bytes} bytes")),
                 Ok(Err(error)) => worker.log(format_args!("upload: {error}")),
                 Err(_) => worker.log(format_args!("upload of {bytes} bytes abandoned")),
@@ -53,8 +55,8 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let components = Arc::clone(&site.components);
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            retry_until_ok(|| client.functions().upload(NAME, components[COMPONENTS[0]].clone()))
-                .await;
+            let functions = client.functions().allowing(any_signatures());
+            retry_until_ok(|| functions.upload(NAME, components[COMPONENTS[0]].clone())).await;
             retry_until_ok(|| client.call(NAME, "touch", "{teller}", &[])).await;
         })
     };

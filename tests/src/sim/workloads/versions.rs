@@ -15,6 +15,7 @@ use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use futures::future::join_all;
 
+use crate::sim::catalog::any_signatures;
 use crate::sim::site::{RunningWorkload, Site, Worker, is_outage, retry_until_ok};
 
 const NAME: &str = "acting";
@@ -32,8 +33,7 @@ fn account_key(account: &str) -> String {
     format!("account/{account}")
 }
 
-/// Returns a key on the shard that is last to learn of an alias change, so that the marker is
-/// updated immediately afterward.
+/// Returns a key on the last shard, which learns of an alias change after shard 0.
 fn key(shards: u16) -> String {
     let router = ShardRouter::new(shards).expect("a plan has shards");
     let last = router.all().last().expect("there are shards");
@@ -67,7 +67,8 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
     let clients = vec![changes, calls(), calls()];
     let check = move |client: Client| -> aspen_net::BoxFuture<()> {
         Box::pin(async move {
-            retry_until_ok(|| client.functions().set_alias(NAME, bank)).await;
+            let functions = client.functions().allowing(any_signatures());
+            retry_until_ok(|| functions.set_alias(NAME, bank)).await;
             let args = [Val::String(MARK.into())];
             retry_until_ok(|| client.call_cross_shard(NAME, "balance", key(shards), &args)).await;
         })
@@ -85,7 +86,7 @@ async fn change(
     while worker.continues().await {
         for (component, says) in [(purchases, PURCHASES), (bank, BANK)] {
             mark(NONE).await?;
-            client.functions().set_alias(NAME, component).await?;
+            client.functions().allowing(any_signatures()).set_alias(NAME, component).await?;
             mark(says).await?;
             worker.log(format_args!("marked {says}"));
         }
