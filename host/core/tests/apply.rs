@@ -1,9 +1,10 @@
 //! One test for each rule of `apply`, using the model and native functions.
 
+use crate::catalog_changes::{assert_changed, upload};
 use crate::shard::{Native, Shard, call, delete, key, read, request, set, value_of, versions};
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Entry, Outcome, Upload};
+use aspen_core::entry::{Command, Entry, Outcome};
 use aspen_core::function::{Call, GuestFault};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, Fuel, LayoutId, Name, Revision, ShardId, Timestamp,
@@ -229,9 +230,6 @@ fn oversized_transaction_is_rejected() {
 fn upload_creates_an_alias_and_a_second_upload_repoints_it() {
     let mut shard = Shard::new();
     let name = Name::new("bank").unwrap();
-    let upload = |bytes: &'static [u8]| {
-        Command::Upload(Upload { name: Name::new("bank").unwrap(), bytes: bytes.into() })
-    };
     let by_name = |shard: &mut Shard| {
         let Command::Call(call) = call("append") else { unreachable!() };
         let component = ComponentRef::Name(Name::new("bank").unwrap());
@@ -240,13 +238,13 @@ fn upload_creates_an_alias_and_a_second_upload_repoints_it() {
     assert_eq!(by_name(&mut shard), Outcome::Refused(Refusal::ComponentUnknown));
     for bytes in [&b"one"[..], b"two", b"one"] {
         let component = ComponentHash::of(bytes);
-        assert_eq!(shard.run(upload(bytes)), Outcome::Uploaded { component });
+        assert_changed(shard.run(upload("bank", bytes)));
         assert_eq!(shard.model.alias(&name).unwrap().unwrap().current().component, component);
     }
     assert_eq!(shard.model.header().components, 3, "with the one that the shard began with");
     assert!(matches!(by_name(&mut shard), Outcome::Returned { .. }));
-    let bytes = vec![0; COMPONENT_BYTES_MAX + 1].into();
-    let large = shard.run(Command::Upload(Upload { name, bytes }));
+    let bytes = vec![0; COMPONENT_BYTES_MAX + 1];
+    let large = shard.run(upload("bank", bytes));
     assert!(matches!(large, Outcome::Refused(Refusal::ComponentTooLarge { .. })));
 }
 

@@ -114,13 +114,13 @@ fn oversized_change_set_resets_the_change_log() {
 fn retention_change_compacts_immediately() {
     let mut shard = Shard::new();
     // Changes are discarded in parts, sized by the retention in effect when they were written.
-    shard.run(Command::Retain(Retention { ms: 2_000, bytes: u64::MAX }));
+    shard.retain(Retention { ms: 2_000, bytes: u64::MAX });
     for number in 0..100 {
         shard.clock += 10;
         shard.transact(vec![], vec![set("a", &number.to_string())]);
     }
     let mut retain = |ms, bytes| {
-        assert_eq!(shard.run(Command::Retain(Retention { ms, bytes })), Outcome::Retained);
+        shard.retain(Retention { ms, bytes });
         let kept = changes(&shard).len();
         shard.transact(vec![], vec![set("b", "1")]);
         (kept, changes(&shard).len())

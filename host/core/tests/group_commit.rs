@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::catalog_changes::upload;
 use crate::cross_shard::{Attempt, World, key, requester, router, txn};
 use aspen_core::apply::resolve;
 use aspen_core::cross_shard::{
     Coordinator, CoordinatorReply, CrossShardCall, Fetch, Fetched, Group, GroupView, Member,
     ReadCache, Run, Source,
 };
-use aspen_core::entry::{Command, Outcome, Upload};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::{Call, CallEnd, CallResult};
 use aspen_core::ids::{ComponentHash, ComponentRef, Name, Owner, ShardId, Timestamp};
 use aspen_core::key::{Key, KeyRange, Value};
@@ -46,7 +47,7 @@ impl Components for World {
 
 fn world() -> World {
     let mut world = World::new();
-    world.one(0, Command::Upload(Upload { name: Name::new("f").unwrap(), bytes: "f".into() }));
+    world.one(0, upload("f", "f"));
     world
 }
 

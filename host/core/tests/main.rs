@@ -1,4 +1,5 @@
-//! The integration tests of the state machine. `shard` and `cross_shard` are their helpers.
+//! The integration tests of the state machine. `shard`, `cross_shard` and `catalog_changes` are
+//! their helpers.
 
 #![allow(
     clippy::unwrap_used,
@@ -7,11 +8,13 @@
     reason = "a test fails by a panic, also in its helper functions"
 )]
 
+mod catalog_changes;
 mod cross_shard;
 mod shard;
 
 mod access;
 mod apply;
+mod catalog;
 mod changes;
 mod copies;
 mod group_commit;

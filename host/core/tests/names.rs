@@ -1,8 +1,9 @@
 //! State machine tests for the lifecycle of components and aliases.
 
+use crate::catalog_changes::{assert_changed, canary, end_canary, point, remove, upload};
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Entry, Outcome, Upload};
+use aspen_core::entry::{Command, Entry, Outcome};
 use aspen_core::function::{Call, NoFunctions};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, ShardId, Timestamp};
 use aspen_core::key::Key;
@@ -39,16 +40,15 @@ impl Shard {
     }
 
     fn upload(&mut self, to: &str, bytes: &str) -> Outcome {
-        let bytes = Bytes::copy_from_slice(bytes.as_bytes());
-        self.run(Command::Upload(Upload { name: name(to), bytes }))
+        self.run(upload(to, bytes))
     }
 
     fn point(&mut self, from: &str, to: &str) -> Outcome {
-        self.run(Command::Point { name: name(from), component: hash(to), source: None })
+        self.run(point(from, hash(to)))
     }
 
     fn remove(&mut self, it: &str) -> Outcome {
-        self.run(Command::RemoveName { name: name(it) })
+        self.run(remove(it))
     }
 
     fn history(&self, it: &str) -> Vec<(ComponentHash, u64)> {
@@ -89,10 +89,10 @@ fn alias_rollback_appears_in_its_history() {
     assert_eq!(shard.point("bank", "one"), refused(Refusal::ComponentUnknown));
     shard.upload("bank", "one");
     shard.upload("bank", "two");
-    assert_eq!(shard.upload("bank", "two"), Outcome::Uploaded { component: hash("two") });
-    assert_eq!(shard.point("bank", "one"), Outcome::AliasSet);
+    assert_changed(shard.upload("bank", "two"));
+    assert_changed(shard.point("bank", "one"));
     assert_eq!(shard.history("bank"), [(hash("one"), 2), (hash("two"), 3), (hash("one"), 5)]);
-    assert_eq!(shard.point("other", "two"), Outcome::AliasSet);
+    assert_changed(shard.point("other", "two"));
     assert_eq!(shard.history("other"), [(hash("two"), 6)]);
 }
 
@@ -102,12 +102,13 @@ fn component_is_deleted_with_its_last_alias() {
     shard.upload("a", "one");
     shard.upload("a", "two");
     shard.point("b", "one");
-    let removed = |components| Outcome::NameRemoved { existed: true, components };
-    assert_eq!(shard.remove("a"), removed(1));
-    assert_eq!(shard.remove("a"), Outcome::NameRemoved { existed: false, components: 0 });
+    assert_eq!(shard.model.header().components, 2);
+    assert_changed(shard.remove("a"));
+    assert_eq!(shard.remove("a"), refused(Refusal::ComponentUnknown));
     assert_eq!(shard.model.header().components, 1);
     assert_eq!(shard.point("b", "two"), refused(Refusal::ComponentUnknown));
-    assert_eq!(shard.remove("b"), removed(1));
+    assert_changed(shard.remove("b"));
+    assert_eq!(shard.model.header().components, 0);
     assert!(!shard.model.has_component(&hash("one")).unwrap());
     // A removed component cannot be called by hash, even if its compiled code is still cached.
     assert_eq!(shard.call(ComponentRef::Hash(hash("one"))), refused(Refusal::ComponentUnknown));
@@ -117,29 +118,25 @@ fn component_is_deleted_with_its_last_alias() {
 #[test]
 fn canary_retains_its_component_until_the_alias_changes() {
     let mut shard = Shard::default();
-    let canary = |shard: &mut Shard, it: &str, share: Option<(&str, u8)>| {
-        let canary = share.map(|(component, percent)| (hash(component), percent));
-        shard.run(Command::Canary { name: name(it), canary, source: None })
-    };
     shard.upload("a", "one");
-    assert_eq!(canary(&mut shard, "a", Some(("two", 5))), refused(Refusal::ComponentUnknown));
-    assert_eq!(canary(&mut shard, "b", None), refused(Refusal::ComponentUnknown));
+    assert_eq!(shard.run(canary("a", hash("two"), 5)), refused(Refusal::ComponentUnknown));
+    assert_eq!(shard.run(end_canary("b")), refused(Refusal::ComponentUnknown));
     shard.upload("b", "two");
-    assert_eq!(canary(&mut shard, "a", Some(("two", 5))), Outcome::AliasSet);
+    assert_changed(shard.run(canary("a", hash("two"), 5)));
     shard.remove("b");
     assert!(shard.model.has_component(&hash("two")).unwrap());
-    assert_eq!(shard.point("a", "one"), Outcome::AliasSet);
+    assert_changed(shard.point("a", "one"));
     assert_eq!(shard.history("a").len(), 1);
     assert!(!shard.model.has_component(&hash("two")).unwrap());
 
     shard.upload("b", "two");
-    canary(&mut shard, "a", Some(("two", 5)));
+    shard.run(canary("a", hash("two"), 5));
     shard.remove("b");
-    assert_eq!(shard.point("a", "two"), Outcome::AliasSet);
+    assert_changed(shard.point("a", "two"));
     let alias = shard.model.alias(&name("a")).unwrap().unwrap();
     assert_eq!((alias.current().component, &alias.canary), (hash("two"), &None));
-    canary(&mut shard, "a", Some(("one", 5)));
-    assert_eq!(canary(&mut shard, "a", None), Outcome::AliasSet);
+    shard.run(canary("a", hash("one"), 5));
+    assert_changed(shard.run(end_canary("a")));
     assert!(shard.model.has_component(&hash("one")).unwrap(), "it is in the history");
 }
 
@@ -197,16 +194,16 @@ fn names_and_components_are_bounded() {
     let mut shard = Shard::default();
     shard.upload("n0", "one");
     for n in 1..ALIASES_MAX {
-        assert_eq!(shard.point(&format!("n{n}"), "one"), Outcome::AliasSet);
+        assert_changed(shard.point(&format!("n{n}"), "one"));
     }
     assert_eq!(shard.point("more", "one"), refused(Refusal::TooManyNames));
     assert_eq!(shard.upload("more", "two"), refused(Refusal::TooManyNames));
-    assert_eq!(shard.upload("n7", "two"), Outcome::Uploaded { component: hash("two") });
+    assert_changed(shard.upload("n7", "two"));
     for n in 2..COMPONENTS_MAX {
         shard.upload(&format!("n{n}"), &n.to_string());
     }
     assert_eq!(shard.upload("n1", "last"), refused(Refusal::TooManyComponents));
-    assert_eq!(shard.point("n1", "two"), Outcome::AliasSet);
+    assert_changed(shard.point("n1", "two"));
 }
 
 #[test]

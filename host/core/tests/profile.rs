@@ -3,8 +3,9 @@
 
 use std::error::Error;
 
+use crate::catalog_changes::{assert_changed, commit};
 use crate::shard::{NEWEST_PROFILE, Shard, set};
-use aspen_core::entry::{Command, Outcome};
+use aspen_core::entry::{CatalogChange, Command, Outcome};
 use aspen_core::ids::ProfileId;
 use aspen_core::state::State;
 
@@ -12,15 +13,15 @@ use aspen_core::state::State;
 fn profile_is_switched_by_an_entry_and_is_part_of_the_digest() {
     let (mut shard, mut other) = (Shard::new(), Shard::new());
     assert_eq!(shard.model.header().profile, ProfileId::FIRST);
-    let switched = shard.entry(None, Command::SwitchProfile(NEWEST_PROFILE));
-    assert_eq!(switched, Outcome::ProfileSwitched { profile: NEWEST_PROFILE });
+    let switched = shard.entry(None, commit(CatalogChange::SwitchProfile(NEWEST_PROFILE)));
+    assert_changed(switched);
     assert_eq!(shard.model.header().profile, NEWEST_PROFILE);
     assert!(matches!(shard.call("append"), Outcome::Returned { .. }));
-    other.entry(None, Command::SwitchProfile(ProfileId::FIRST));
+    other.entry(None, commit(CatalogChange::SwitchProfile(ProfileId::FIRST)));
     other.call("append");
     assert_ne!(shard.model.header().digest, other.model.header().digest);
     // Switching back works like any other switch.
-    shard.entry(None, Command::SwitchProfile(ProfileId::FIRST));
+    shard.entry(None, commit(CatalogChange::SwitchProfile(ProfileId::FIRST)));
     assert_eq!(shard.model.header().profile, ProfileId::FIRST);
 }
 
@@ -29,7 +30,7 @@ fn unsupported_profile_is_a_host_error() {
     let mut shard = Shard::new();
     let unknown = ProfileId::new(NEWEST_PROFILE.get() + 1);
     let reported = |fault: aspen_core::view::HostError| fault.source().unwrap().to_string();
-    let fault = shard.try_entry(None, Command::SwitchProfile(unknown)).unwrap_err();
+    let fault = shard.try_entry(None, commit(CatalogChange::SwitchProfile(unknown))).unwrap_err();
     let wanted = format!(
         "the shard's functions require {unknown}, which this binary does not support: install a \
          newer version of Aspen"

@@ -2,7 +2,7 @@
 
 use crate::shard::{Shard, key, set, value_of};
 use aspen_core::entry::{Command, Import, Outcome, ReshardStep, Settings};
-use aspen_core::ids::{LayoutId, LeaseId, Revision, ShardId, Timestamp, Version};
+use aspen_core::ids::{CatalogVersion, LayoutId, LeaseId, Revision, ShardId, Timestamp, Version};
 use aspen_core::key::KeyRange;
 use aspen_core::placement::{LayoutChange, ShardRouter};
 use aspen_core::refusal::Refusal;
@@ -10,7 +10,7 @@ use aspen_core::state::{Retention, State};
 use aspen_core::transaction::{Expiry, WriteOp};
 use aspen_core::view::{Record, View};
 
-const DONE: Outcome = Outcome::Resharded { is_done: true, missing: None };
+const DONE: Outcome = Outcome::Resharded { is_done: true, catalog: CatalogVersion::new(2) };
 const OVER: Outcome = Outcome::Refused(Refusal::ReshardOver);
 const SWITCH: ReshardStep =
     ReshardStep::Switch { revision: Revision::new(100), time: Timestamp::new(5_000) };
@@ -26,7 +26,7 @@ struct Job {
 impl Job {
     fn begin(from: u16, to: u16) -> Job {
         let mut shard = Shard::of(from);
-        shard.run(Command::Retain(Retention { ms: 0, bytes: 0 }));
+        shard.retain(Retention { ms: 0, bytes: 0 });
         let to = ShardRouter::new(to).unwrap().with_layout(LayoutId::new(1));
         let two = ShardRouter::new(2).unwrap();
         let mut keys = (0..).map(|number: u32| number.to_string());
@@ -96,7 +96,7 @@ fn late_import_never_replaces_a_newer_record() {
 fn paused_timers_stay_paused_on_their_new_shard() {
     let mut job = Job::begin(2, 1);
     job.step(ReshardStep::Seal { attempt: 1 });
-    let paused = Settings { sealed_by: Some(1), timers_paused: true, ..Settings::default() };
+    let paused = Settings { sealed_by: 1, timers_paused: true, ..Settings::default() };
     assert_eq!([job.step(ReshardStep::Settings(paused)), job.step(SWITCH)], [DONE, DONE]);
     job.sweep();
     assert!(job.shard.model.header().timers_paused);
@@ -158,8 +158,7 @@ fn settings_of_an_abandoned_attempt_are_refused() {
     let mut job = Job::begin(2, 1);
     job.step(ReshardStep::Begin { attempt: 2 });
     job.step(ReshardStep::Seal { attempt: 2 });
-    let settings = |attempt| {
-        ReshardStep::Settings(Settings { sealed_by: Some(attempt), ..Settings::default() })
-    };
+    let settings =
+        |attempt| ReshardStep::Settings(Settings { sealed_by: attempt, ..Settings::default() });
     assert_eq!([job.step(settings(1)), job.step(settings(2))], [OVER, DONE]);
 }

@@ -1,6 +1,7 @@
 //! State machine tests for timers: atomicity, rights and limits. `tests/scripts/timers` covers
 //! their timing.
 
+use crate::catalog_changes::set_quota;
 use crate::shard::{Shard, key, read, value_of};
 use aspen_core::access::share_of;
 use aspen_core::codec::encode;
@@ -13,7 +14,7 @@ use aspen_core::refusal::{Refusal, Resource};
 use aspen_core::state::*;
 use aspen_core::transaction::{Expectation, Transact};
 use aspen_core::two_phase::Prepare;
-use aspen_core::view::{Record, View};
+use aspen_core::view::Record;
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -58,16 +59,6 @@ impl Shard {
 
     fn timers(&self, failed: bool) -> Vec<Timer> {
         TimerPage::read(&self.model, &TimerFilter { component: None, failed }, None).unwrap().timers
-    }
-
-    fn records_in(&self, range: &KeyRange) -> Vec<(Key, Record)> {
-        let mut all = vec![];
-        let mut visit = |key: &[u8], record| {
-            all.push((Key::new(key).unwrap(), record));
-            true
-        };
-        self.model.scan(range, false, &mut visit).unwrap();
-        all
     }
 }
 
@@ -140,8 +131,7 @@ fn run_has_only_the_roles_that_its_author_had_and_still_has() {
 #[test]
 fn timer_fails_on_revocation_and_backs_off_at_a_quota() {
     let mut shard = Shard::new();
-    let quota = |limit| Command::SetQuota { prefix: "l*".parse().unwrap(), limit };
-    shard.run(quota(Some(QuotaLimit { keys: Some(0), bytes: None })));
+    shard.run(set_quota("l*", Some(QuotaLimit { keys: Some(0), bytes: None })));
     shard.set("t", "append");
     let fail = |shard: &mut Shard, scope, words| {
         shard.fire(TimerRun { scope, ..shard.next_run() });
@@ -162,7 +152,7 @@ fn timer_fails_on_revocation_and_backs_off_at_a_quota() {
         shard.clock = timer.due.get() - 1_000;
     }
     assert!(delays.is_sorted() && matches!(delays[..], [1, 2..8, .., 60, 60]), "{delays:?}");
-    shard.run(quota(None));
+    shard.run(set_quota("l*", None));
     assert!(matches!(shard.fire(shard.next_run()), Outcome::Returned { .. }));
 }
 

@@ -1,9 +1,10 @@
 //! Each cross-shard transaction or call has a single outcome, however its attempts finish.
 
+use crate::catalog_changes::{canary, point, remove, upload};
 use crate::cross_shard::{Attempt, World, key, set, transact};
 use aspen_core::codec::decode;
 use aspen_core::cross_shard::{Action, CoordinatorReply};
-use aspen_core::entry::{Command, Outcome, Upload};
+use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::CallEnd;
 use aspen_core::ids::{ComponentHash, ComponentRef, Fuel, Name, RequestId, SessionId};
 use aspen_core::refusal::Refusal;
@@ -66,32 +67,21 @@ fn hash(bytes: &str) -> ComponentHash {
     ComponentHash::of(bytes.as_bytes())
 }
 
-fn upload(name: &str, bytes: &str) -> Command {
-    let (name, bytes) = (Name::new(name).unwrap(), Bytes::copy_from_slice(bytes.as_bytes()));
-    Command::Upload(Upload { name, bytes })
-}
-
 /// Returns commands that change components or aliases. Each comes with a component reference and a
 /// flag that is true if the command changes what the reference resolves to.
 fn component_changes() -> [(ComponentRef, Command, bool); 9] {
     let name = Name::new("bank").unwrap();
-    let canary = |percent| {
-        let canary = Some((hash("two"), percent));
-        Command::Canary { name: name.clone(), canary, source: None }
-    };
-    let point = |component| Command::Point { name: name.clone(), component, source: None };
-    let remove = || Command::RemoveName { name: name.clone() };
-    let by_name = ComponentRef::Name(name.clone());
+    let by_name = ComponentRef::Name(name);
     let by_hash = ComponentRef::Hash(hash("one"));
     [
         (by_name.clone(), upload("bank", "three"), true),
-        (by_name.clone(), point(hash("two")), true),
-        (by_name.clone(), canary(100), true),
-        (by_name.clone(), remove(), true),
-        (by_hash.clone(), remove(), true),
-        (by_hash, point(hash("two")), false),
-        (by_name.clone(), canary(0), false),
-        (by_name.clone(), point(hash("one")), false),
+        (by_name.clone(), point("bank", hash("two")), true),
+        (by_name.clone(), canary("bank", hash("two"), 100), true),
+        (by_name.clone(), remove("bank"), true),
+        (by_hash.clone(), remove("bank"), true),
+        (by_hash, point("bank", hash("two")), false),
+        (by_name.clone(), canary("bank", hash("two"), 0), false),
+        (by_name.clone(), point("bank", hash("one")), false),
         (by_name, upload("other", "three"), false),
     ]
 }

@@ -1,5 +1,6 @@
 //! Multipart uploads are ordered, atomic and private to the client that started them.
 
+use crate::catalog_changes::{assert_changed, canary, point, remove};
 use crate::shard::{Native, Shard, set};
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
@@ -30,8 +31,7 @@ fn part(whole: &Bytes, offset: usize) -> Command {
 }
 
 fn finish(name: &str, whole: &Bytes) -> Command {
-    let component = ComponentHash::of(whole);
-    Command::FinishUpload { name: Name::new(name).unwrap(), component }
+    point(name, ComponentHash::of(whole))
 }
 
 fn stored(bytes: usize) -> Outcome {
@@ -55,17 +55,17 @@ fn parts_are_assembled_and_deleted() {
     let mut shard = Shard::new();
     let whole = large(1);
     let component = ComponentHash::of(&whole);
-    assert_eq!(upload(&mut shard, "bank", &whole), Outcome::Uploaded { component });
+    assert_changed(upload(&mut shard, "bank", &whole));
     assert_eq!(shard.model.component(&component).unwrap().unwrap(), whole);
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
-    assert_eq!(shard.model.header().large_components, 1);
+    assert_eq!(shard.large_components(), 1);
     // Deploying the same component under another alias does not require uploading it again.
-    assert_eq!(shard.run(finish("shop", &whole)), Outcome::AliasSet);
+    assert_changed(shard.run(finish("shop", &whole)));
     for name in ["bank", "shop"] {
-        shard.run(Command::RemoveName { name: Name::new(name).unwrap() });
+        shard.run(remove(name));
     }
     assert!(shard.model.component(&component).unwrap().is_none());
-    assert_eq!(shard.model.header().large_components, 0);
+    assert_eq!(shard.large_components(), 0);
 }
 
 #[test]
@@ -74,19 +74,19 @@ fn out_of_order_part_is_ignored_and_reports_where_to_resume() {
     let whole = large(1);
     let mib = UPLOAD_PART_BYTES_MAX;
     assert_eq!(shard.run(part(&whole, mib)), stored(0));
-    assert_eq!(shard.run(finish("bank", &whole)), Outcome::Refused(Refusal::UploadIncomplete));
+    assert_eq!(shard.run(finish("bank", &whole)), Outcome::Refused(Refusal::ComponentUnknown));
     assert_eq!(shard.run(part(&whole, 0)), stored(mib));
     assert_eq!(shard.run(part(&whole, 0)), stored(mib), "again");
     assert_eq!(shard.run(part(&whole, 2 * mib)), stored(mib), "one is missing");
     assert_eq!(shard.run(part(&whole, mib)), stored(2 * mib));
-    assert_eq!(shard.run(finish("bank", &whole)), Outcome::Refused(Refusal::UploadIncomplete));
+    assert_eq!(shard.run(finish("bank", &whole)), Outcome::Refused(Refusal::ComponentUnknown));
     let (component, total) = (ComponentHash::of(&whole), whole.len() as u64);
     let offset = 2 * mib as u64;
     let bytes = Bytes::from(vec![1; 301]);
     let beyond = Command::UploadPart(UploadPart { component, total, offset, bytes });
     assert_eq!(shard.run(beyond), stored(2 * mib), "more than the whole");
     assert_eq!(shard.run(part(&whole, 2 * mib)), stored(whole.len()));
-    assert_eq!(shard.run(finish("bank", &whole)), Outcome::Uploaded { component });
+    assert_changed(shard.run(finish("bank", &whole)));
 }
 
 #[test]
@@ -98,8 +98,9 @@ fn corrupt_upload_is_rejected_and_cleaned_up() {
         let Command::UploadPart(part) = part(&whole, offset) else { unreachable!() };
         shard.run(Command::UploadPart(UploadPart { component, ..part }));
     }
-    let finish = Command::FinishUpload { name: Name::new("bank").unwrap(), component };
-    assert_eq!(shard.run(finish), Outcome::Refused(Refusal::UploadIncomplete));
+    assert_eq!(shard.run(point("bank", component)), Outcome::Refused(Refusal::ComponentUnknown));
+    // A refused change has no effect, so the client discards the parts.
+    shard.run(Command::AbortUpload(component));
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
     assert!(shard.model.alias(&Name::new("bank").unwrap()).unwrap().is_none());
 }
@@ -145,9 +146,8 @@ fn upload_belongs_to_its_initiator() {
     };
     let applied = apply(&mut shard.model, &Native, ShardId::new(0), &outsider);
     let outcome: Outcome = decode(&applied.unwrap().outcome).unwrap();
-    assert_eq!(outcome, Outcome::Refused(Refusal::UploadIncomplete));
-    let component = ComponentHash::of(&whole);
-    assert_eq!(shard.run(finish("bank", &whole)), Outcome::Uploaded { component });
+    assert_eq!(outcome, Outcome::Refused(Refusal::ComponentUnknown));
+    assert_changed(shard.run(finish("bank", &whole)));
 }
 
 #[test]
@@ -157,15 +157,8 @@ fn upload_part_cannot_be_called() {
     let row = *shard.model.resident().uploads.parts().next().unwrap();
     let bytes = shard.model.component(&row).unwrap().unwrap();
     assert!(!bytes.starts_with(b"\0asm"));
-    let name = Name::new("bank").unwrap();
-    let point = shard.run(Command::Point { name: name.clone(), component: row, source: None });
-    assert_eq!(point, Outcome::Refused(Refusal::ComponentUnknown));
-    let canary = Command::Canary {
-        name: Name::new("native").unwrap(),
-        canary: Some((row, 50)),
-        source: None,
-    };
-    assert_eq!(shard.run(canary), Outcome::Refused(Refusal::ComponentUnknown));
+    assert_eq!(shard.run(point("bank", row)), Outcome::Refused(Refusal::ComponentUnknown));
+    assert_eq!(shard.run(canary("native", row, 50)), Outcome::Refused(Refusal::ComponentUnknown));
 }
 
 #[test]
@@ -185,10 +178,11 @@ fn uploads_and_large_components_have_a_limit() {
     shard.run(Command::Tick);
     for n in 0..LARGE_COMPONENTS_MAX as u8 {
         let name = format!("name-{n}");
-        assert!(matches!(upload(&mut shard, &name, &large(n)), Outcome::Uploaded { .. }));
+        assert_changed(upload(&mut shard, &name, &large(n)));
     }
     let more = upload(&mut shard, "more", &large(99));
     assert_eq!(more, Outcome::Refused(Refusal::TooManyComponents));
+    shard.run(Command::AbortUpload(ComponentHash::of(&large(99))));
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
 }
 
@@ -201,5 +195,5 @@ fn full_shard_drops_the_oldest_large_component_of_the_alias() {
     }
     let is_stored = |n| shard.model.has_component(&ComponentHash::of(&large(n))).unwrap();
     assert_eq!([0, 1, 2, LARGE_COMPONENTS_MAX as u8].map(is_stored), [true, false, true, true]);
-    assert_eq!(shard.model.header().large_components, LARGE_COMPONENTS_MAX as u64);
+    assert_eq!(shard.large_components(), LARGE_COMPONENTS_MAX);
 }

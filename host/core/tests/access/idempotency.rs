@@ -4,12 +4,12 @@ use aspen_core::access::share_of;
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Outcome, RestoredPart};
 use aspen_core::ids::{Owner, Timestamp};
-use aspen_core::key::{Key, KeyRange, Kind};
+use aspen_core::key::{KeyRange, Kind};
 use aspen_core::limits::{IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_EXPIRE_MAX};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Amount, Internal, State};
 use aspen_core::transaction::{Claim, Fingerprint};
-use aspen_core::view::{Record, View};
+use aspen_core::view::Record;
 
 use crate::shard::{Shard, value_of};
 
@@ -19,16 +19,6 @@ const BIND: Command = Command::Bind { retention_ms: 1_000 };
 fn use_key(shard: &mut Shard, key: usize, owner: Owner) {
     let (key, expires) = (Fingerprint::of(&key), Timestamp::new(shard.clock + 1_000));
     shard.claim = Some(Box::new(Claim { key, expires, owner, ..Claim::default() }));
-}
-
-fn records(shard: &Shard, range: KeyRange) -> Vec<(Key, Record)> {
-    let mut all = vec![];
-    let mut visit = |key: &[u8], record| {
-        all.push((Key::new(key).unwrap(), record));
-        true
-    };
-    shard.model.scan(&range, false, &mut visit).unwrap();
-    all
 }
 
 /// Returns the number of idempotency records after a tick.
@@ -78,7 +68,7 @@ fn expired_keys_are_deleted_in_steps_but_not_during_a_restore() {
         use_key(&mut old, key, TENANT);
         old.run(BIND);
     }
-    let (revision, saved) = (old.model.header().revision, records(&old, KeyRange::backed_up()));
+    let (revision, saved) = (old.model.header().revision, old.records_in(&KeyRange::backed_up()));
     new.clock += 1_000;
     new.run(Command::Restore(
         RestoredPart { revision, records: saved, ..Default::default() }.into(),
@@ -86,7 +76,7 @@ fn expired_keys_are_deleted_in_steps_but_not_during_a_restore() {
     assert_eq!(tick(&mut new), IDEMPOTENCY_EXPIRE_MAX as u64 + 1);
     new.run(Command::Restore(RestoredPart { is_last: true, ..Default::default() }.into()));
     assert_eq!([tick(&mut new), tick(&mut new)], [1, 0]);
-    assert_eq!(records(&new, KeyRange::stored()), []);
+    assert_eq!(new.records_in(&KeyRange::stored()), []);
 }
 
 #[test]
@@ -97,7 +87,7 @@ fn tenant_over_its_share_can_only_repeat_requests() {
     shard.call("abort");
     // The last two records are the usage counters of the shard and of the tenant.
     let full = encode(&Amount { keys: 2, bytes: share_of(IDEMPOTENCY_BYTES_MAX) as u64 + 1 });
-    for (key, record) in records(&shard, KeyRange::stored()).into_iter().rev().take(2) {
+    for (key, record) in shard.records_in(&KeyRange::stored()).into_iter().rev().take(2) {
         shard.model.set(&key, Record { value: value_of(&full), ..record });
     }
     assert!(matches!(shard.run(BIND), Outcome::Bound { .. }));

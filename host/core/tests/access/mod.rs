@@ -4,15 +4,17 @@
 use std::collections::BTreeSet;
 
 use aspen_core::access::{AccessChange, AuditKind, Grant, Permission, Signature};
-use aspen_core::entry::{Command, Outcome, Upload, UploadPart};
+use aspen_core::entry::{CatalogChange, Command, Deployment, Outcome, Source, UploadPart};
 use aspen_core::function::Call;
 use aspen_core::ids::{
-    Caller, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, ProfileId, RequestId, Revision,
-    SessionId, ShardId, Timestamp, ViewId,
+    Caller, CatalogVersion, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, Owner, ProfileId,
+    RequestId, Revision, SessionId, ShardId, Timestamp, ViewId,
 };
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::PlacementChange;
-use aspen_core::state::{FirstRun, JobSpec, JobTask, NewTimer, Retention, TimerFilter, TimerId};
+use aspen_core::state::{
+    Allow, FirstRun, Job, JobSpec, JobStep, JobTask, NewTimer, Retention, TimerFilter, TimerId,
+};
 use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
 use aspen_core::view::At;
 use aspen_protocol::authorize::authorize;
@@ -20,6 +22,8 @@ use aspen_protocol::{
     ChangesFrom, ChangesRequest, Consistency, JoinProof, Query, Request, ScanRequest,
 };
 use proptest::prelude::*;
+
+use crate::catalog_changes::{deploy_bytes, deployment, upload};
 
 mod idempotency;
 mod list;
@@ -100,50 +104,86 @@ fn commands() -> Vec<(Request, Vec<&'static str>)> {
         NewTimer { call: call("shop", vec![]), first: FirstRun::After(300), every_ms: None };
     let id = TimerId { component: timer.call.component.clone(), name: timer.call.key.clone() };
     let part = UploadPart { component: hash(), total: 3, offset: 0, bytes: "abc".into() };
-    let canary = Command::Canary { name: name("shop"), canary: None, source: None };
+    let job_state = Job::new(1, *job(), Owner::ADMIN, caller(1), Timestamp::new(1));
+    let step = JobStep { job: job_state, tables: vec![], activates: false };
+    let store = Command::StoreComponent { component: hash(), version: CatalogVersion::new(1) };
     vec![
         (write(Command::OpenSession), vec![]),
         (write(Command::Transact(transact())), OF_TRANSACT.to_vec()),
         (write(Command::Call(call("shop", vec![]))), vec!["call:shop:sell"]),
-        (
-            write(Command::Upload(Upload { name: name("shop"), bytes: "a".into() })),
-            vec!["deploy:shop"],
-        ),
         (write(Command::UploadPart(part)), vec!["deploy:any"]),
-        (
-            write(Command::FinishUpload { name: name("shop"), component: hash() }),
-            vec!["deploy:shop"],
-        ),
-        (
-            write(Command::Point { name: name("shop"), component: hash(), source: None }),
-            vec!["deploy:shop"],
-        ),
-        (write(canary), vec!["deploy:shop"]),
-        (write(Command::RemoveName { name: name("shop") }), vec!["deploy:shop"]),
+        (write(Command::AbortUpload(hash())), vec!["deploy:any"]),
         (write(Command::SetTimer(timer)), vec!["deploy:shop", "call:shop:sell"]),
         (write(Command::CancelTimer(id.clone())), vec!["deploy:shop"]),
         (write(Command::RetryTimer(id)), vec!["deploy:shop"]),
-        (write(Command::Retain(Retention { ms: 1, bytes: 1 })), vec!["admin"]),
-        (write(Command::SetQuota { prefix: Pattern::all(), limit: None }), vec!["admin"]),
-        (
-            write(Command::StartJob(job())),
-            vec!["deploy:shop", "read:@table/t/*", "write:@table/t/*"],
-        ),
+        (write(upload("shop", "a")), vec!["admin"]),
+        (write(store), vec!["admin"]),
+        (write(Command::InstallCatalog(Box::default())), vec!["admin"]),
+        (write(Command::RestoreCatalog), vec!["admin"]),
         (
             write(Command::CancelJob { id: 1, spec: job() }),
             vec!["deploy:shop", "read:@table/t/*", "write:@table/t/*"],
         ),
-        (write(Command::AdvanceJob(Box::default())), vec!["admin"]),
+        (write(Command::AdvanceJob(step.into())), vec!["admin"]),
+        (write(Command::WriteForJob(Box::default())), vec!["admin"]),
         (write(Command::Unpause), vec!["admin"]),
         (write(Command::Tick), vec!["admin"]),
         (write(Command::Verify), vec!["admin"]),
         (write(Command::SpaceAlarm(false)), vec!["admin"]),
-        (write(Command::SwitchProfile(ProfileId::FIRST)), vec!["admin"]),
         (write(Command::Resume { gap_ms: 1 }), vec!["admin"]),
         (write(Command::Forget(vec![])), vec!["admin"]),
         (write(Command::Restore(Default::default())), vec!["admin"]),
         (write(Command::Conclude(Box::new(Outcome::Ticked))), vec!["admin"]),
     ]
+}
+
+fn change(change: CatalogChange) -> Request {
+    Request::ChangeCatalog { shard: SHARD, request: request_id(), change: change.into() }
+}
+
+/// Requests that change or read the catalog, each with the permissions that it needs.
+fn about_catalog() -> Vec<(Request, Vec<&'static str>)> {
+    let alias = name("shop");
+    let allow = Allow::default();
+    let stored = deployment("shop", hash(), Source::Stored);
+    let of_alias = [
+        deploy_bytes("shop", "a"),
+        CatalogChange::Deploy(stored.clone()),
+        CatalogChange::Deploy(Deployment { canary: Some(5), ..stored.clone() }),
+        CatalogChange::Deploy(Deployment { is_dry_run: true, ..stored.clone() }),
+        CatalogChange::Deploy(Deployment { source: Source::Rollback, ..stored }),
+        CatalogChange::EndCanary { alias: alias.clone(), allow },
+        CatalogChange::RemoveAlias { alias: alias.clone(), allow },
+    ];
+    let of_table = [
+        CatalogChange::DropTable { table: "t".into() },
+        CatalogChange::DropIndex { table: "t".into(), index: "by_text".into() },
+        CatalogChange::RegisterTable { table: "t".into(), descriptor: "{}".try_into().unwrap() },
+        CatalogChange::RepairTable { table: "t".into() },
+    ];
+    let of_cluster = [
+        CatalogChange::LimitFuel { alias, limit: None },
+        CatalogChange::SetQuota { prefix: Pattern::all(), limit: None },
+        CatalogChange::SetRetention(Retention { ms: 1, bytes: 1 }),
+        CatalogChange::SwitchProfile(ProfileId::FIRST),
+        CatalogChange::DropTable { table: "not a name".into() },
+    ];
+
+    let mut all = vec![
+        (Request::StoredComponents, vec!["backup"]),
+        (Request::Tables { shard: SHARD, name: None }, vec![]),
+        (Request::Tables { shard: SHARD, name: Some("t".into()) }, vec!["read:@table/t/schema/*"]),
+        (Request::Tables { shard: SHARD, name: Some("not a name".into()) }, vec!["read"]),
+        (await_catalog(), vec!["deploy:any"]),
+    ];
+    all.extend(of_alias.map(|one| (change(one), vec!["deploy:shop"])));
+    all.extend(of_table.map(|one| (change(one), vec!["read:@table/t/*", "write:@table/t/*"])));
+    all.extend(of_cluster.map(|one| (change(one), vec!["admin"])));
+    all
+}
+
+fn await_catalog() -> Request {
+    Request::AwaitCatalog { shard: SHARD, version: CatalogVersion::new(1) }
 }
 
 /// Requests about nodes, quotas and signatures, each with the permissions that it needs.
@@ -229,10 +269,9 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::CallLogs { shard, after: LogIndex::new(0), of: None }, vec!["deploy:any"]),
         (Request::CallLog { shard, request }, vec![]),
         (Request::Statistics { shard }, vec!["observe"]),
-        (Request::SwitchProfile { shard, profile: ProfileId::FIRST }, vec!["admin"]),
+        (Request::RaiseProtocol, vec!["admin"]),
         (Request::Lease { shard, lease: LeaseId::new(1) }, vec![]),
         (Request::Leases { shard, after: LeaseId::new(1) }, vec!["backup"]),
-        (Request::CatalogLog { shard, after: Default::default() }, vec!["backup"]),
         (Request::Timers { shard, filter: timers_of("shop"), after: None }, vec!["deploy:shop"]),
         (Request::Verify { shard }, vec!["admin"]),
         (Request::Verified { shard, index: LogIndex::new(0) }, vec!["admin"]),
@@ -273,7 +312,9 @@ fn kind(request: &Request) -> u8 {
 #[test]
 fn each_request_requires_exactly_its_permissions() {
     let mut kinds = BTreeSet::new();
-    for (request, needs) in requests().into_iter().chain(commands()).chain(about_nodes()) {
+    for (request, needs) in
+        requests().into_iter().chain(commands()).chain(about_nodes()).chain(about_catalog())
+    {
         kinds.insert(kind(&request));
         assert_eq!(authorize(&grant(&needs), &request), Ok(()), "{needs:?} {request:?}");
         assert_eq!(authorize(&Grant::admin(), &request), Ok(()), "{request:?}");
@@ -282,9 +323,11 @@ fn each_request_requires_exactly_its_permissions() {
                 needs.iter().copied().filter(|other| other != missing).collect();
             // Unrelated permissions do not grant access, however broad they are.
             let wide = ["read:other/*", "write:other/*", "call:other", "deploy:other/*"];
-            let wide = wide
-                .into_iter()
-                .filter(|wide| !(*missing == "deploy:any" && wide.starts_with("deploy")));
+            let is_related = |wide: &str| {
+                (*missing == "deploy:any" && wide.starts_with("deploy"))
+                    || (request == await_catalog() && wide.starts_with("write"))
+            };
+            let wide = wide.into_iter().filter(|wide| !is_related(wide));
             let held: Vec<&str> = others.into_iter().chain(wide).collect();
             let denied = authorize(&grant(&held), &request);
             assert!(denied.is_err(), "{held:?} {request:?}");
@@ -301,6 +344,20 @@ fn each_request_requires_exactly_its_permissions() {
         postcard::from_bytes::<Request>(&[*kind]) != Err(postcard::Error::SerdeDeCustom)
     };
     assert!((0..128).filter(exists).eq(kinds), "a kind of request is not in the table");
+}
+
+#[test]
+fn client_that_may_change_a_table_may_wait_for_the_catalog() {
+    assert_eq!(authorize(&grant(&["write:@table/t/*"]), &await_catalog()), Ok(()));
+}
+
+#[test]
+fn permission_on_a_tag_reads_the_schema_but_cannot_change_the_table() {
+    let held = grant(&["read:@table/t/{acme}*", "write:@table/t/{acme}*"]);
+    let describe = |table: &str| Request::Tables { shard: SHARD, name: Some(table.into()) };
+    assert_eq!(authorize(&held, &describe("t")), Ok(()));
+    assert!(authorize(&held, &describe("u")).is_err());
+    assert!(authorize(&held, &change(CatalogChange::DropTable { table: "t".into() })).is_err());
 }
 
 #[test]

@@ -5,16 +5,17 @@ use aspen_core::ids::{ShardId, Timestamp, TxnId};
 use aspen_core::limits::{QUOTA_COUNT_KEYS_MAX, QUOTAS_MAX};
 use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{Amount, Quota, QuotaLimit, Quotas, State};
+use aspen_core::state::{Amount, CatalogItem, Quota, QuotaLimit, Quotas, State};
 use aspen_core::transaction::{Expiry, Transact, WriteOp};
 use aspen_core::two_phase::{Branch, Finish, Prepare};
 use proptest::prelude::*;
 
-use crate::shard::{Shard, delete, key, set};
+use crate::catalog_changes::{assert_changed, set_quota};
+use crate::shard::{Shard, catalog_records, delete, key, set};
 
 fn limit(shard: &mut Shard, prefix: &str, keys: u64, bytes: u64) -> Outcome {
     let limit = Some(QuotaLimit { keys: Some(keys), bytes: Some(bytes) });
-    shard.run(Command::SetQuota { prefix: prefix.parse().unwrap(), limit })
+    shard.run(set_quota(prefix, limit))
 }
 
 fn used(shard: &Shard, prefix: &str) -> (u64, u64) {
@@ -55,7 +56,7 @@ fn quota_is_enforced_at_the_exact_key_and_byte_limit() {
     );
     limit(shard, "a*", 0, 0);
     assert!(fits(shard, &[set("a2", "321")]) && fits(shard, &[set("a2", "")]), "no growth");
-    shard.run(Command::SetQuota { prefix: "a*".parse().unwrap(), limit: None });
+    shard.run(set_quota("a*", None));
     assert!(fits(shard, &[set("a4", "")]));
 }
 
@@ -125,12 +126,17 @@ fn quota_reserves_space_for_a_prepared_transaction() {
 }
 
 #[test]
-fn quotas_of_a_shard_are_bounded() {
-    let shard = &mut Shard::new();
-    for number in (0..QUOTAS_MAX).chain([0]) {
-        assert_eq!(limit(shard, &format!("{number}*"), 1, 1), Outcome::QuotaSet);
+fn quotas_of_the_catalog_are_bounded() {
+    let others = (1..QUOTAS_MAX).map(|number| quota(&format!("{number}*"), 2));
+    let others = others.map(|quota| CatalogItem::Quota(quota.prefix, quota.limit));
+    let shard = &mut Shard::restored(1, catalog_records(others), &[]);
+    // The first quota is the last that fits. The second replaces an existing one.
+    for number in [0, 1] {
+        assert_changed(limit(shard, &format!("{number}*"), 1, 1));
     }
     assert_eq!(limit(shard, "a*", 1, 1), Outcome::Refused(Refusal::TooManyQuotas));
+    assert_changed(shard.run(set_quota("1*", None)));
+    assert_changed(limit(shard, "a*", 1, 1));
 }
 
 #[test]

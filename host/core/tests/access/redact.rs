@@ -1,16 +1,21 @@
 //! Response redaction: a client sees only the keys and log lines that its permissions allow.
 
+use aspen_core::access::Tenant;
 use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, DryRun, Outcome, QueryReply};
 use aspen_core::function::{CallEndKind, CallRecord, FunctionStatistics, GuestFault};
 use aspen_core::ids::{Fuel, LeaseId, LogIndex, Owner, Revision, Timestamp, Version};
 use aspen_core::refusal::{QuotaUnit, Refusal};
+use aspen_core::state::Job;
 use aspen_core::transaction::{Actual, ConflictError, Expectation, WriteOp};
+use aspen_core::view::AliasTarget;
 use aspen_protocol::redact::Redactor;
-use aspen_protocol::{ChangesPage, ErrorReply, LeaseInfo, NodeActivity, NodeMetrics, Response};
+use aspen_protocol::{
+    ChangesPage, ErrorReply, LaggingShard, LeaseInfo, NodeActivity, NodeMetrics, Response,
+};
 
-use super::{SHARD, call, caller, grant, hash, key, write};
+use super::{SHARD, call, caller, grant, hash, job, key, write};
 
 /// Filters the response to a call of `shop`.
 fn redacted(permissions: &[&str], mut response: Response) -> Response {
@@ -70,6 +75,40 @@ fn deployer_sees_the_faults_and_the_log_of_its_function() {
     let reply = Response::Query(QueryReply { outcome, dry_run: Some(run) });
     assert_eq!(redacted(&["deploy:shop"], reply.clone()), reply);
     assert!(!format!("{:?}", redacted(&["deploy:other", "query"], reply)).contains("secret"));
+}
+
+#[test]
+fn client_sees_only_the_tables_whose_schema_it_may_read() {
+    let tables = |names: &[&str]| {
+        let table = |name: &&str| (name.to_string(), "{}".try_into().unwrap());
+        Response::Tables(names.iter().map(table).collect())
+    };
+    let all = tables(&["t", "t2", "u"]);
+    assert_eq!(redacted(&["read:@table/t/*"], all.clone()), tables(&["t"]));
+    assert_eq!(redacted(&["read:@table/u/{acme}*"], all.clone()), tables(&["u"]));
+    assert_eq!(redacted(&["deploy", "observe"], all.clone()), tables(&[]));
+    assert_eq!(redacted(&["admin"], all.clone()), all);
+}
+
+#[test]
+fn key_scope_of_a_pending_component_requires_the_backup_permission() {
+    let time = Timestamp::new(1);
+    let jobs = |deployer| {
+        let pending = Some(AliasTarget { component: hash(), time, caller: caller(2), deployer });
+        Response::Jobs(vec![Job { pending, ..Job::new(1, *job(), Owner::new(2), caller(2), time) }])
+    };
+    let deployer = Tenant { read: vec!["secret*".parse().unwrap()], ..Owner::new(2).into() };
+    let whole = jobs(Some(Box::new(deployer)));
+    assert_eq!(redacted(&["read:@table/t/*", "deploy"], whole.clone()), jobs(None));
+    assert_eq!(redacted(&["read:@table/t/*", "backup"], whole.clone()), whole);
+}
+
+#[test]
+fn responses_about_the_catalog_that_have_no_keys_are_unchanged() {
+    let lagging = Response::LaggingShards(vec![LaggingShard { shard: SHARD, is_available: false }]);
+    for response in [lagging, Response::StoredComponents(vec![hash()]), Response::ProtocolRaised] {
+        assert_eq!(redacted(&[], response.clone()), response);
+    }
 }
 
 fn call_record(by: u8, component: &str) -> CallRecord {

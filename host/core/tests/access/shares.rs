@@ -2,7 +2,7 @@
 //! crowd them out.
 
 use aspen_core::access::{Tenant, share_of};
-use aspen_core::entry::{Command, Outcome, Upload, UploadPart};
+use aspen_core::entry::{Command, Outcome, UploadPart};
 use aspen_core::function::{Call, GuestFault};
 use aspen_core::ids::{
     Caller, ComponentHash, ComponentRef, LeaseId, Owner, RequestId, SessionId, ShardId, Timestamp,
@@ -18,6 +18,7 @@ use aspen_core::view::Components;
 use bytes::Bytes;
 
 use super::name;
+use crate::catalog_changes::{assert_changed, canary, commit, deploy_bytes, point};
 use crate::shard::{Shard, call, key, value_of};
 
 fn owner(principal: &str) -> Owner {
@@ -54,8 +55,8 @@ fn over(resource: Resource) -> Outcome {
     Outcome::Refused(Refusal::OverShare { resource })
 }
 
-fn upload(shard: &mut Shard, alias: &str, bytes: impl Into<Bytes>) -> Outcome {
-    shard.run(Command::Upload(Upload { name: name(alias), bytes: bytes.into() }))
+fn upload(shard: &mut Shard, alias: &str, bytes: impl AsRef<[u8]>) -> Outcome {
+    shard.run(commit(deploy_bytes(alias, bytes)))
 }
 
 fn part(whole: &Bytes, offset: usize) -> Command {
@@ -156,14 +157,14 @@ fn tenant_is_limited_to_a_quarter_of_the_catalog_until_released() {
     act(shard, "eve");
     for number in 0..share_of(ALIASES_MAX) {
         let uploaded = upload(shard, &format!("n{number}"), number.to_string());
-        assert!(matches!(uploaded, Outcome::Uploaded { .. }));
+        assert_changed(uploaded);
     }
     assert_eq!(upload(shard, "more", "0"), over(Resource::Names));
     assert_eq!(upload(shard, "n0", "more"), over(Resource::Components));
     let started = [0, 1, 2].map(|byte| shard.run(part(&vec![byte; 9].into(), 0)));
     assert_eq!(started[2], over(Resource::Uploads));
     operate(shard, vec![put("k", Expiry::After(9_000))]);
-    assert!(matches!(upload(act(shard, "ada"), "more", "more"), Outcome::Uploaded { .. }));
+    assert_changed(upload(act(shard, "ada"), "more", "more"));
     for leases in [false, true] {
         assert!(shard.numbers("k").is_some());
         act(shard, "admin").run(Command::Release { owner: owner("eve"), leases });
@@ -180,12 +181,12 @@ fn large_component_evicts_its_oldest_version_when_the_share_is_full() {
     let deploy = |shard: &mut Shard, alias, byte| {
         let whole = Bytes::from(vec![byte; COMPONENT_BYTES_MAX + 1]);
         (0..3).for_each(|number| drop(shard.run(part(&whole, number << 20))));
-        shard.run(Command::FinishUpload { name: name(alias), component: ComponentHash::of(&whole) })
+        shard.run(point(alias, ComponentHash::of(&whole)))
     };
     for byte in 0..6 {
-        assert!(matches!(deploy(act(shard, "eve"), "app", byte), Outcome::Uploaded { .. }));
+        assert_changed(deploy(act(shard, "eve"), "app", byte));
     }
-    assert_eq!(shard.model.header().large_components, 4);
+    assert_eq!(shard.large_components(), 4);
     assert_eq!(deploy(shard, "other", 9), over(Resource::LargeComponents));
 }
 
@@ -210,11 +211,7 @@ fn function_touches_only_the_keys_of_its_deployer() {
     assert!(is_refused(shard, call_by_name("mine")), "a write");
     upload(shard, "mine", "newer");
     assert!(is_refused(shard, call_by_name("mine")), "an administrator's upload");
-    shard.run(Command::Point {
-        name: name("mine"),
-        component: ComponentHash::of(b"code"),
-        source: None,
-    });
+    shard.run(point("mine", ComponentHash::of(b"code")));
     assert!(is_refused(shard, call_by_name("mine")), "an administrator's rollback");
     let mut scoped = call_by_name("mine");
     scoped.scope.keys = Some(patterns(&["log"]));
@@ -226,16 +223,15 @@ fn rollback_does_not_inherit_the_key_scope_of_a_canary() {
     let (shard, component) = (&mut Shard::new(), ComponentHash::of(b"old"));
     upload(act(shard, "ada"), "app", "old");
     upload(shard, "app", "new");
-    let canary = Some((component, 5));
-    act(shard, "eve").run(Command::Canary { name: name("app"), canary, source: None });
-    act(shard, "admin").run(Command::Point { name: name("app"), component, source: None });
+    act(shard, "eve").run(canary("app", component, 5));
+    act(shard, "admin").run(point("app", component));
     assert_eq!(shard.model.alias(&name("app")).unwrap().unwrap().current().owner(), owner("ada"));
 }
 
 #[test]
 fn tenant_with_a_budget_is_refused_before_it_evicts_any_history() {
     let shard = &mut Shard::new();
-    shard.entry(None, Command::Retain(Retention { ms: 3_600_000, bytes: 1 << 16 }));
+    shard.retain(Retention { ms: 3_600_000, bytes: 1 << 16 });
     shard.entry(None, Command::MeterChanges([(owner("eve"), 10.try_into().unwrap())].into()));
     let large = |name: &str, expiry| {
         let value = value_of("x".repeat(10_000));

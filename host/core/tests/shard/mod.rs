@@ -1,29 +1,35 @@
 //! A shard fixture built on the model, with native functions and one open session.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::access::Tenant;
 use aspen_core::apply::apply;
 use aspen_core::change::{Change, Image};
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Entry, Outcome, Upload};
+use aspen_core::entry::{Command, Entry, Outcome, RestoredPart, UploadPart};
 use aspen_core::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
 use aspen_core::ids::{
-    Caller, ComponentHash, ComponentRef, Fuel, Name, ProfileId, RequestId, Revision, SessionId,
-    ShardId, Timestamp,
+    Caller, CatalogVersion, ComponentHash, ComponentRef, Fuel, LeaseId, Name, Owner, ProfileId,
+    RequestId, Revision, SessionId, ShardId, Timestamp,
 };
 use aspen_core::key::{Key, KeyRange, Value};
+use aspen_core::limits::COMPONENT_BYTES_MAX;
 use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{FirstRun, Model, NewTimer, State, Timer};
+use aspen_core::state::{
+    Catalog, CatalogItem, CatalogUpdate, FirstRun, Model, NewTimer, Retention, State, Timer,
+};
 use aspen_core::transaction::{Claim, Expectation, OperationResult, Read, Transact, WriteOp};
 use aspen_core::two_phase::PartVote;
 use aspen_core::val::encode_vals;
-use aspen_core::view::{HostError, Record, View};
+use aspen_core::view::{Alias, AliasTarget, Components, HostError, Record, View};
 use bytes::Bytes;
 
 /// Placeholder component bytes for [`Native`].
 const NATIVE: &[u8] = b"native";
+
+/// An entry of a global index of table `t`, for a row with the tag `acme`.
+pub const GLOBAL_ENTRY: &str = "@table/t/index/by_text/1/={acme}1";
 
 /// The newest profile that [`Native`] supports.
 pub const NEWEST_PROFILE: ProfileId = ProfileId::new(ProfileId::FIRST.get() + 1);
@@ -50,6 +56,17 @@ impl Functions for Native {
                 let new = NewTimer { call, first: FirstRun::After(1_000), every_ms: None };
                 let timer = Timer::new(new, input.caller, input.time).unwrap();
                 (CallEnd::Returned(encode_vals(&[]).unwrap()), vec![timer.to_write()])
+            }
+            // Accesses a global index as the host does when a function writes a row.
+            "maintain_index" => {
+                let entry = Key::try_from(GLOBAL_ENTRY).unwrap();
+                view.get(&entry)?;
+                let end = CallEnd::Returned(encode_vals(&[]).unwrap());
+                (end, vec![WriteOp::set(entry, value_of(""))])
+            }
+            "scan_index" => {
+                view.scan(&KeyRange::prefix(GLOBAL_ENTRY), false, &mut |_, _| true)?;
+                (CallEnd::Returned(encode_vals(&[]).unwrap()), vec![])
             }
             "abort" => (CallEnd::Aborted(encode_vals(&[]).unwrap()), vec![]),
             "fault" => (CallEnd::Faulted(GuestFault::OutOfFuel), vec![]),
@@ -95,6 +112,7 @@ pub fn read(text: &str, expected: Expectation) -> Read {
 
 /// A shard under test, with one session open.
 pub struct Shard {
+    pub id: ShardId,
     pub model: Model,
     /// The layout that subsequent entries name.
     pub router: ShardRouter,
@@ -111,9 +129,44 @@ impl Shard {
         Self::of(1)
     }
 
+    /// Returns shard 0 at revision 0, with the alias `native`.
     pub fn of(shards: u16) -> Self {
+        let target = AliasTarget {
+            component: ComponentHash::of(NATIVE),
+            time: Timestamp::new(1_000),
+            caller: Caller::LOCAL,
+            deployer: None,
+        };
+        let alias = Alias { history: vec![target], canary: None, fuel_limit: None };
+        let item = CatalogItem::Alias(Name::new("native").unwrap(), alias);
+        Self::restored(shards, catalog_records([item]), &[NATIVE])
+    }
+
+    /// Returns shard 0, restored from a backup at revision 0. Unlike a change of the catalog, this
+    /// uses no revision.
+    pub fn restored(shards: u16, records: Vec<(Key, Value)>, components: &[&[u8]]) -> Self {
+        let mut shard = Self::empty(0, shards);
+        let records = records.into_iter().map(|(key, value)| {
+            (key, Record::written(None, value, Revision::default(), LeaseId::NONE))
+        });
+        let part =
+            RestoredPart { records: records.collect(), is_last: true, ..RestoredPart::default() };
+        shard.entry_without_change_sets(Command::Restore(part.into()));
+
+        let version = Catalog::read(&shard.model).unwrap().version;
+        for bytes in components {
+            shard.store(Bytes::copy_from_slice(bytes), version);
+        }
+        let restored = shard.entry(None, Command::RestoreCatalog);
+        assert!(matches!(restored, Outcome::CatalogChanged { .. }), "{restored:?}");
+        shard
+    }
+
+    /// Returns a shard that has installed no catalog.
+    pub fn empty(id: u16, shards: u16) -> Self {
         let router = ShardRouter::new(shards).unwrap();
         let mut shard = Self {
+            id: ShardId::new(id),
             model: Model::with_router(router),
             router,
             clock: 1_000,
@@ -123,9 +176,36 @@ impl Shard {
         };
         let opened = shard.entry(None, Command::OpenSession);
         assert_eq!(opened, Outcome::SessionOpened { session: SessionId::new(1) });
-        let (name, bytes) = (Name::new("native").unwrap(), Bytes::from_static(NATIVE));
-        shard.entry(None, Command::Upload(Upload { name, bytes }));
         shard
+    }
+
+    /// Copies a component for a version of the catalog, as the shard's leader would.
+    pub fn store(&mut self, bytes: Bytes, version: CatalogVersion) {
+        let component = ComponentHash::of(&bytes);
+        let total = bytes.len() as u64;
+        self.entry(None, Command::UploadPart(UploadPart { component, total, offset: 0, bytes }));
+        let stored = self.entry(None, Command::StoreComponent { component, version });
+        assert_eq!(stored, Outcome::Ticked);
+    }
+
+    /// Installs a retention as the other shards do, which uses no revision. The catalog cannot be
+    /// changed afterwards.
+    pub fn retain(&mut self, retention: Retention) {
+        let after = self.model.header().catalog;
+        let items = vec![CatalogItem::Retention(retention)];
+        let update =
+            CatalogUpdate { after, version: after.next(), items, ..CatalogUpdate::default() };
+        assert_eq!(self.entry(None, Command::InstallCatalog(update.into())), Outcome::Ticked);
+    }
+
+    /// Counts the stored components of the large size class.
+    pub fn large_components(&self) -> usize {
+        let aliases = self.model.aliases().unwrap();
+        let mut all: BTreeSet<_> =
+            aliases.iter().flat_map(|(_, alias)| alias.components()).collect();
+        assert_eq!(all.len() as u64, self.model.header().components);
+        all.retain(|hash| self.model.component_size(hash).unwrap().unwrap() > COMPONENT_BYTES_MAX);
+        all.len()
     }
 
     pub fn entry(&mut self, request: Option<RequestId>, command: Command) -> Outcome {
@@ -144,8 +224,44 @@ impl Shard {
         request: Option<RequestId>,
         command: Command,
     ) -> Result<Outcome, HostError> {
+        let entry = self.entry_of(request, command);
+        let before = (self.model.header().revision, self.records());
+        let applied = apply(&mut self.model, &Native, self.id, &entry)?;
+        self.model.check();
+        self.check_changes(before);
+        Ok(decode(&applied.outcome).unwrap())
+    }
+
+    /// Applies a command whose effect the change log does not describe.
+    pub fn entry_without_change_sets(&mut self, command: Command) -> Outcome {
+        let entry = self.entry_of(None, command);
+        let applied = apply(&mut self.model, &Native, self.id, &entry).unwrap();
+        self.model.check();
+        decode(&applied.outcome).unwrap()
+    }
+
+    /// Returns the records in a range.
+    pub fn scan(&self, range: &KeyRange) -> Vec<(Key, Record)> {
+        let mut all = vec![];
+        let mut visit = |key: &[u8], record| {
+            all.push((Key::new(key).unwrap(), record));
+            true
+        };
+        self.model.scan(range, false, &mut visit).unwrap();
+        all
+    }
+
+    /// Like [`Self::scan`], but omits the catalog's records that [`Self::new`] starts with.
+    pub fn records_in(&self, range: &KeyRange) -> Vec<(Key, Record)> {
+        let initial = Shard::new().scan(range);
+        let mut all = self.scan(range);
+        all.retain(|record| !initial.contains(record));
+        all
+    }
+
+    fn entry_of(&self, request: Option<RequestId>, command: Command) -> Entry {
         let (stamp, caller) = (Timestamp::new(self.clock), Caller::LOCAL);
-        let entry = Entry {
+        Entry {
             stamp,
             seed: 1,
             caller,
@@ -155,12 +271,7 @@ impl Shard {
             request,
             command,
             quantum: None,
-        };
-        let before = (self.model.header().revision, self.records());
-        let applied = apply(&mut self.model, &Native, ShardId::new(0), &entry)?;
-        self.model.check();
-        self.check_changes(before);
-        Ok(decode(&applied.outcome).unwrap())
+        }
     }
 
     /// Returns all records, or `None` if there are too many to copy for each entry.
@@ -230,6 +341,14 @@ impl Shard {
     pub fn revision(&self) -> u64 {
         self.model.header().revision.get()
     }
+}
+
+/// Returns the records of a catalog whose first version has these items.
+pub fn catalog_records(items: impl IntoIterator<Item = CatalogItem>) -> Vec<(Key, Value)> {
+    let version = CatalogVersion::EMPTY.next();
+    let head = Catalog { version, ..Catalog::default() };
+    let items = items.into_iter().map(|item| item.into_record(version, Owner::ADMIN));
+    items.chain([head.to_record()]).collect()
 }
 
 pub fn request(sequence: u64) -> RequestId {
