@@ -562,7 +562,8 @@ proptest! {
             match event {
                 Event::Change(command) => drop(origin.run(command)),
                 Event::EndJob { activates } => {
-                    for job in Job::all(&origin.model).unwrap().into_iter().filter(Job::is_running) {
+                    let jobs = Job::all(&origin.model).unwrap();
+                    for job in jobs.into_iter().filter(Job::is_running) {
                         origin.advance(JobStep { activates, ..step_to(job, JobPhase::Finished) });
                     }
                 }
