@@ -11,8 +11,8 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use super::snapshot::send;
 use super::{
-    ME, SHARD, apply, close_state, config, crashed_copy, log_id, open_state, proposal, put, run,
-    scrub, try_open_state, verified,
+    ME, SHARD, apply, close_state, config, crashed_copy, install_retention, log_id, open_state,
+    proposal, put, run, scrub, try_open_state, verified,
 };
 use crate::error::chain;
 use crate::limits::CHANGE_SPILL_BYTES;
@@ -27,13 +27,13 @@ async fn write(machine: &mut StateMachine, indexes: RangeInclusive<u64>) {
 }
 
 async fn retain(machine: &mut StateMachine, index: u64, ms: u64) {
-    let command = Command::Retain(Retention { ms, bytes: u64::MAX });
+    let command = install_retention(index, Retention { ms, bytes: u64::MAX });
     apply(machine, vec![proposal(index, None, command)]).await.unwrap();
     machine.flush().await.unwrap();
 }
 
 async fn retain_bytes(machine: &mut StateMachine, index: u64, bytes: u64) {
-    let command = Command::Retain(Retention { bytes, ..Retention::default() });
+    let command = install_retention(index, Retention { bytes, ..Retention::default() });
     apply(machine, vec![proposal(index, None, command)]).await.unwrap();
 }
 

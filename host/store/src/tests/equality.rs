@@ -5,15 +5,18 @@ use std::sync::Arc;
 
 use aspen_core::change::ChangeSet;
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Entry, Upload, UploadPart};
+use aspen_core::entry::{
+    CatalogChange, CheckedChange, Command, Deployment, Entry, Source, UploadPart,
+};
 use aspen_core::function::{Call, NoFunctions};
 use aspen_core::ids::{
-    ComponentHash, ComponentRef, LeaseId, Name, RequestId, Revision, SessionId, Version,
+    CatalogVersion, ComponentHash, ComponentRef, LeaseId, Name, RequestId, Revision, SessionId,
+    Version,
 };
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::state::{
-    FirstRun, Header, Model, NewTimer, QuotaLimit, Resident, Retention, State, TimerId, TimerQueue,
-    Verification, hash_state,
+    Allow, FirstRun, Header, Model, NewTimer, QuotaLimit, Resident, Retention, State, TimerId,
+    TimerQueue, Verification, hash_state,
 };
 use aspen_core::transaction::{
     Compare, Expectation, Expiry, Operation, Read, Relation, Transact, WriteOp,
@@ -118,10 +121,23 @@ fn expectation() -> impl Strategy<Value = Expectation> {
     ]
 }
 
+/// Returns the command for a change whose check is never outdated.
+fn change(change: CatalogChange) -> Command {
+    Command::ChangeCatalog(CheckedChange::new(change, CatalogVersion::new(u64::MAX)).into())
+}
+
+fn deploy(alias: Name, bytes: &[u8], source: Source, canary: Option<u8>) -> Command {
+    let component = ComponentHash::of(bytes);
+    let allow = Allow::default();
+    let deployment = Deployment { alias, component, source, canary, allow, is_dry_run: false };
+    change(CatalogChange::Deploy(deployment))
+}
+
 /// Generates change log retention settings: disabled, limited by age or size, or unlimited.
 fn retain() -> impl Strategy<Value = Command> {
     let bound = || prop_oneof![1 => Just(0), 2 => 1..2_000u64, 3 => Just(u64::MAX)];
-    (bound(), bound()).prop_map(|(ms, bytes)| Command::Retain(Retention { ms, bytes }))
+    (bound(), bound())
+        .prop_map(|(ms, bytes)| change(CatalogChange::SetRetention(Retention { ms, bytes })))
 }
 
 /// Generates a command that either sets a quota low enough to be exceeded or removes the quota.
@@ -130,8 +146,9 @@ fn quota() -> impl Strategy<Value = Command> {
     let limit = (weighted(0.5, 0..12u64), weighted(0.5, 0..3_000u64));
     let limit = limit.prop_map(|(keys, bytes)| QuotaLimit { keys, bytes });
     let prefix = prop_oneof![Just("*"), Just("a*"), Just("aa*"), Just(r"\xff*")];
-    (prefix, weighted(0.7, limit))
-        .prop_map(|(prefix, limit)| Command::SetQuota { prefix: prefix.parse().unwrap(), limit })
+    (prefix, weighted(0.7, limit)).prop_map(|(prefix, limit)| {
+        change(CatalogChange::SetQuota { prefix: prefix.parse().unwrap(), limit })
+    })
 }
 
 fn pinned() -> impl Strategy<Value = Call> {
@@ -151,7 +168,8 @@ fn command() -> impl Strategy<Value = Command> {
     });
     let upload = (0..3u8).prop_map(|number| {
         let name = Name::new(format!("component-{}", number % 2)).unwrap();
-        Command::Upload(Upload { name, bytes: Bytes::from(vec![number; 50]) })
+        let bytes = Bytes::from(vec![number; 50]);
+        deploy(name, &bytes, Source::Bytes(bytes.clone()), None)
     });
     let call = key().prop_map(|key| {
         let component = ComponentRef::Name(Name::new("component-0").unwrap());
@@ -160,16 +178,14 @@ fn command() -> impl Strategy<Value = Command> {
         Command::Call(Call::new(key, component, function, args))
     });
     let name = || (0..2u8).prop_map(|n| Name::new(format!("component-{n}")).unwrap());
-    let point = (name(), 0..3u8).prop_map(|(name, number)| Command::Point {
-        name,
-        component: ComponentHash::of(&[number; 50]),
-        source: None,
-    });
-    let remove = name().prop_map(|name| Command::RemoveName { name });
+    let point = (name(), 0..3u8)
+        .prop_map(|(name, number)| deploy(name, &[number; 50], Source::Stored, None));
+    let remove = name()
+        .prop_map(|alias| change(CatalogChange::RemoveAlias { alias, allow: Allow::default() }));
     let share = proptest::option::of((0..3u8, 0..=100u8));
-    let canary = (name(), share).prop_map(|(name, share)| {
-        let canary = share.map(|(number, percent)| (ComponentHash::of(&[number; 50]), percent));
-        Command::Canary { name, canary, source: None }
+    let canary = (name(), share).prop_map(|(alias, share)| match share {
+        Some((number, percent)) => deploy(alias, &[number; 50], Source::Stored, Some(percent)),
+        None => change(CatalogChange::EndCanary { alias, allow: Allow::default() }),
     });
     // Entry time advances by 10 ms per entry.
     let times = (0..200u64, proptest::option::of(1_000..1_200u64));
@@ -188,10 +204,8 @@ fn command() -> impl Strategy<Value = Command> {
         let offset = at as u64;
         Command::UploadPart(UploadPart { component, total, offset, bytes: whole.slice(at..=at) })
     });
-    let finish = (name(), 3..6u8).prop_map(move |(name, number)| Command::FinishUpload {
-        name,
-        component: ComponentHash::of(&whole(number)),
-    });
+    let finish = (name(), 3..6u8)
+        .prop_map(move |(name, number)| deploy(name, &whole(number), Source::Stored, None));
     prop_oneof![
         1 => retain(), 1 => quota(),
         2 => part,

@@ -29,10 +29,12 @@ use std::time::Duration;
 
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::NoFunctions;
-use aspen_core::ids::{Caller, LogIndex, NodeId, RequestId, SessionId, ShardId, Timestamp};
+use aspen_core::ids::{
+    Caller, CatalogVersion, LogIndex, NodeId, RequestId, SessionId, ShardId, Timestamp,
+};
 use aspen_core::key::{Key, Value};
 use aspen_core::placement::ShardRouter;
-use aspen_core::state::{Retention, Verification};
+use aspen_core::state::{CatalogItem, CatalogUpdate, Retention, Verification};
 use aspen_core::transaction::{Transact, WriteOp};
 use aspen_core::view::{HostError, Record};
 use bytes::Bytes;
@@ -59,7 +61,14 @@ pub fn run<T>(test: impl Future<Output = T>) -> T {
 
 /// An initial entry that disables the change log, so that its disk usage does not affect the test.
 pub fn without_changes() -> RaftEntry {
-    proposal(0, None, Command::Retain(Retention::NONE))
+    proposal(0, None, install_retention(0, Retention::NONE))
+}
+
+/// Returns the command with which the entry at `index` sets the retention. It uses no revision.
+pub fn install_retention(index: u64, retention: Retention) -> Command {
+    let version = CatalogVersion::new(index + 1);
+    let items = vec![CatalogItem::Retention(retention)];
+    Command::InstallCatalog(CatalogUpdate { version, items, ..CatalogUpdate::default() }.into())
 }
 
 pub fn log_id(term: u64, index: u64) -> LogId {
