@@ -1,7 +1,7 @@
 //! Tests of a link to distant nodes, in simulated time.
 
-use aspen_core::entry::{Command, Upload};
-use aspen_core::ids::{NodeId, ViewId};
+use aspen_core::entry::{Command, UploadPart};
+use aspen_core::ids::{ComponentHash, NodeId, ViewId};
 use aspen_core::placement::Placement;
 use aspen_net::{BoxFuture, NetError, Secret};
 use tokio::time::sleep;
@@ -169,8 +169,10 @@ async fn early_read_waits_for_neither_errors_nor_silent_nodes() {
 #[tokio::test(start_paused = true)]
 async fn slow_write_is_sent_again_only_if_it_is_small() {
     for (bytes, is_repeated) in [(100, true), (1 << 20, false)] {
-        let name = crate::arguments::to_name("a").unwrap();
-        let command = Command::Upload(Upload { name, bytes: vec![0; bytes].into() });
+        let component = ComponentHash::of(b"a");
+        let part =
+            UploadPart { component, total: bytes as u64, offset: 0, bytes: vec![0; bytes].into() };
+        let command = Command::UploadPart(part);
         let write = Request::Write { shard: SHARD, request: None, command };
         let delivery = link(&[8_000])
             .0

@@ -223,3 +223,39 @@ pub fn flags(name: &str, val: Val) -> Result<Vec<String>, Mismatch> {
 pub fn unknown(format: &str, name: &str, found: &str) -> Mismatch {
     Mismatch::other(format!("{format} {name} as defined in the generated client"), found)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::typed::IntoVal;
+
+    #[derive(Debug, PartialEq)]
+    struct Receipt {
+        from: u64,
+        to: u64,
+    }
+
+    crate::wit! {
+        record Receipt = "receipt" { from = "from", to = "to" }
+    }
+
+    fn receipt(fields: &[(&str, u64)]) -> Result<Receipt, Mismatch> {
+        let fields = fields.iter().map(|(name, number)| (name.to_string(), number.into_val()));
+        Receipt::from_val(Val::Record(fields.collect()))
+    }
+
+    #[test]
+    fn record_ignores_added_fields() {
+        for at in 0..=2 {
+            let mut fields = vec![("from", 1), ("to", 2)];
+            fields.insert(at, ("fee", 9));
+            assert_eq!(receipt(&fields), Ok(Receipt { from: 1, to: 2 }), "{fields:?}");
+        }
+    }
+
+    #[test]
+    fn record_requires_each_of_its_fields() {
+        let error = receipt(&[("from", 1), ("fee", 9)]).unwrap_err().to_string();
+        assert!(error.starts_with("expected record receipt { from, to }"), "{error}");
+    }
+}
