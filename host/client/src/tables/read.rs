@@ -211,7 +211,8 @@ impl Resolved {
             return Err(Error::invalid("counts and sums have totals; other indexes have rows"));
         }
         let mut range = if query.selection == Selection::new([]) {
-            b"A".to_vec()..b"|".to_vec()
+            // A key starts with `=` in a global index, and otherwise with a letter or `{`.
+            b"=".to_vec()..b"|".to_vec()
         } else {
             let range = query.selection.clone().range(table.shape(), index.map(|it| &it.index))?;
             range.unwrap_or_default()
