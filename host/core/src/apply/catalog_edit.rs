@@ -115,6 +115,8 @@ impl CatalogEdit {
         context: &Context,
     ) -> Result<CatalogVersion, HostError> {
         let mut head = Catalog::read(state)?;
+        let before = head.version;
+        let mut changed = vec![];
         let mut writes = self.jobs;
         if !self.items.is_empty() || self.changes_pending {
             head.version = head.version.next();
@@ -124,6 +126,7 @@ impl CatalogEdit {
                     writes.push(WriteOp::Delete { key: name.key() });
                     continue;
                 };
+                changed.push(item.clone());
                 let (key, value) = item.into_record(head.version, owner);
                 writes.push(WriteOp::set(key, value));
             }
@@ -141,7 +144,12 @@ impl CatalogEdit {
         let header = state.header();
         assert!(head.last_removal <= head.version && header.catalog <= head.version);
         if header.catalog < head.version {
-            let update = Catalog::update(state, &header, header.catalog)?;
+            // Finding the changed items would take a scan of the whole catalog for each change.
+            let update = if header.catalog == before && head.last_removal <= before {
+                Catalog::update_of(state, &header, before, changed)?
+            } else {
+                Catalog::update(state, &header, header.catalog)?
+            };
             let outcome = install(state, functions, context, &update)?;
             assert_eq!(outcome, Outcome::Ticked, "shard 0 has every component of the catalog");
         }

@@ -160,15 +160,25 @@ impl Catalog {
         header: &Header,
         installed: CatalogVersion,
     ) -> Result<CatalogUpdate, HostError> {
-        let Catalog { version, last_removal } = Catalog::read(view)?;
+        let last_removal = Catalog::read(view)?.last_removal;
         let after = if installed < last_removal { CatalogVersion::EMPTY } else { installed };
+        Catalog::update_of(view, header, after, Catalog::items(view, after)?)
+    }
+
+    /// Like [`Self::update`], for a caller that has the items which changed after version `after`.
+    pub(crate) fn update_of(
+        view: &dyn View,
+        header: &Header,
+        after: CatalogVersion,
+        items: Vec<CatalogItem>,
+    ) -> Result<CatalogUpdate, HostError> {
         let pending = Job::all(view)?.into_iter().filter_map(|job| job.pending);
         Ok(CatalogUpdate {
             after,
-            version,
+            version: Catalog::read(view)?.version,
             layout: header.router.layout(),
             time: header.clock,
-            items: Catalog::items(view, after)?,
+            items,
             pending: pending.map(|target| target.component).collect(),
         })
     }
