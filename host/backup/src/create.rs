@@ -1,7 +1,7 @@
 //! Online full backups.
 //!
 //! ```text
-//! leases | time T | components | each shard's records as of T, up to 16 shards at a time | manifest
+//! leases | time T | components | each shard's records as of T, 16 shards at a time | manifest
 //! ```
 //!
 //! Guarantees a consistent snapshot across all shards: complete transactions, their dependencies,
@@ -121,8 +121,8 @@ fn is_history_unavailable(error: &BackupError) -> bool {
         || source.is_resharded()
 }
 
-/// Saves the components and the access policy. This follows the manifest's timestamp at once, because
-/// the cluster deletes a component when the catalog no longer refers to it.
+/// Saves the components and the access policy. This follows the manifest's timestamp at once,
+/// because the cluster deletes a component when the catalog no longer refers to it.
 async fn copy_metadata(
     client: &Client,
     files: &Files,

@@ -1,8 +1,8 @@
 //! [`Metadata`]: what a backup has besides records and leases.
 //!
 //! The catalog is among the records of shard 0, so it is restored as of the same time as the keys.
-//! Only the bytes of its components are separate files. The access policy is as of the time at which
-//! it was listed.
+//! Only the bytes of its components are separate files. The access policy is as of the time at
+//! which it was listed.
 
 use aspen_client::{Client, Error, ErrorKind};
 use aspen_core::access::{AccessChange, Policy};

@@ -27,8 +27,9 @@ use crate::handles::{SchemaEvent, Tables};
 /// that long plus 3 s for the other replicas. Retrying any sooner would restart the compilation.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(125);
 
-/// Like [`UPLOAD_TIMEOUT`], for a component that may be larger than 2 MiB. It allows six minutes for
-/// the leader to compile and another six for the other replicas. A shard gets as long to install it.
+/// Like [`UPLOAD_TIMEOUT`], for a component that may be larger than 2 MiB. It allows six minutes
+/// for the leader to compile and another six for the other replicas. A shard gets as long to
+/// install it.
 const LARGE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(750);
 
 /// The bounds of the interval at which a client polls a job. Within them, it is an eighth of the

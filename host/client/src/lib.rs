@@ -26,6 +26,7 @@
 //! - `feeds`: the results that identical subscriptions share
 //! - `client`: connecting, and requests to one shard or to every shard
 //! - `handles`: the entry points for leases, tables, functions and administration
+//! - `catalog`: submitting a change of the catalog, and waiting for it
 //! - `writes`, `reads`: commits and snapshot reads
 //! - `scan`: ranges over all shards, in order
 //! - `get`: point reads

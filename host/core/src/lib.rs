@@ -91,11 +91,12 @@
 //! (a component's code), **host** (Aspen). A **name** is the string that identifies an alias;
 //! `TooManyNames` refers to aliases.
 //!
-//! **Catalog.** **Catalog** (the cluster's aliases, tables, quotas and settings, stored on shard 0),
-//! **item** (one of these), **catalog version**, **change** (what a client submits), **deployment**
-//! (a change that assigns a component to an alias), **update** (the items that a shard lacks),
-//! **install** (apply an update on a shard), **descriptor** (a table's registered schema), **job**
-//! (a schema change that runs in the background), **pending component** (one that a job deploys).
+//! **Catalog.** **Catalog** (the cluster's aliases, tables, quotas and settings, stored on shard
+//! 0), **item** (one of these), **catalog version**, **change** (what a client submits),
+//! **deployment** (a change that assigns a component to an alias), **update** (the items that a
+//! shard lacks), **install** (apply an update on a shard), **descriptor** (a table's registered
+//! schema), **job** (a schema change that runs in the background), **pending component** (one that
+//! a job deploys).
 
 pub mod limits;
 pub mod error_text;

@@ -10,8 +10,8 @@
 //! ```
 //!
 //! Guarantees that a committed change reaches every shard without its client, including the shards
-//! outside the current layout. Out of scope: applying the entries (`aspen_core::apply`), and changes
-//! of tables, which a job makes in several versions (`jobs`). See `docs/design/catalog.md`.
+//! outside the current layout. Out of scope: applying the entries (`aspen_core::apply`), and
+//! changes of tables, which a job makes in several versions (`jobs`). See `docs/design/catalog.md`.
 
 mod context;
 mod dependents;

@@ -296,8 +296,8 @@ requests! {
         plan: Option<LayoutChange>,
     } -> Resharding(info::ReshardStatus);
 
-    /// Check a change of the catalog, and commit it. Must be sent to the leader of `shard`, which is
-    /// shard 0.
+    /// Check a change of the catalog, and commit it. Must be sent to the leader of `shard`, which
+    /// is shard 0.
     write ChangeCatalog {
         shard: ShardId,
         /// The id used to deduplicate retries. It must belong to a session on `shard`.

@@ -1,7 +1,7 @@
 //! Lists, describes, updates and removes aliases and their components.
 //!
-//! Each update is one change of the catalog (`catalog.rs`), so concurrent updates take effect in one
-//! order on all shards.
+//! Each update is one change of the catalog (`catalog.rs`), so concurrent updates take effect in
+//! one order on all shards.
 
 use aspen_core::entry::{CatalogChange, Deployment, Source};
 use aspen_core::function::Manifest;

@@ -59,8 +59,8 @@ impl Functions<'_> {
         Box::pin(self.send(deployment, &bytes, progress)).await.map(|()| component)
     }
 
-    /// Has the cluster check an upload, and reports to the observer the schema changes that it would
-    /// make. Changes nothing, and reads no rows.
+    /// Has the cluster check an upload, and reports to the observer the schema changes that it
+    /// would make. Changes nothing, and reads no rows.
     ///
     /// # Errors
     /// `FailedPrecondition` if the upload would be refused.

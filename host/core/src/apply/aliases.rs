@@ -22,8 +22,8 @@ use crate::view::{Alias, AliasTarget, Canary, HostError, View};
 /// if it may access every key. `tenant` submits the deployment, unless an administrator does.
 ///
 /// A component keeps its deployer when an administrator rolls back to it or copies it from another
-/// alias. Except in such a rollback, an alias stays within the scope of the tenant that deployed it,
-/// until that tenant deploys again.
+/// alias. Except in such a rollback, an alias stays within the scope of the tenant that deployed
+/// it, until that tenant deploys again.
 pub fn deployer_of(
     view: &dyn View,
     deployment: &Deployment,

@@ -5,10 +5,10 @@
 //! InstallCatalog                  settings, aliases, quotas and descriptors, in one entry
 //! ```
 //!
-//! Guarantees that a shard never installs an older version, that calls see a version entirely or not
-//! at all, and that the shard then stores exactly the components that this version refers to. An
-//! installation waits for no lock and is exempt from all limits, which shard 0 has checked. Out of
-//! scope: fetching the update (`aspen-node`).
+//! Guarantees that a shard never installs an older version, that calls see a version entirely or
+//! not at all, and that the shard then stores exactly the components that this version refers to.
+//! An installation waits for no lock and is exempt from all limits, which shard 0 has checked. Out
+//! of scope: fetching the update (`aspen-node`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

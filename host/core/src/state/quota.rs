@@ -7,8 +7,8 @@
 //!
 //! A prefix that contains a complete tag maps to one shard, which gets the full limit. The limit
 //! for any other prefix is split evenly among all shards, because shards do not know each other's
-//! usage. Every shard has all quotas of the catalog, so none has to move in a reshard. They are held
-//! in memory; [`Quotas::take_changes`] returns the changes to persist.
+//! usage. Every shard has all quotas of the catalog, so none has to move in a reshard. They are
+//! held in memory; [`Quotas::take_changes`] returns the changes to persist.
 //!
 //! During a reshard, a quota also counts the keys that the shard will own ([`NextUsage`]), so that
 //! it is enforced without interruption.

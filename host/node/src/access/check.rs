@@ -140,8 +140,8 @@ pub fn scope_of(
 
 /// The client on whose behalf a timer or a job runs, as the access list has it now.
 pub enum Author {
-    /// The client is not a principal, because it used a member's ticket or the cluster has no access
-    /// list.
+    /// The client is not a principal, because it used a member's ticket or the cluster has no
+    /// access list.
     Unrestricted,
     /// A revocation waits until this reference is dropped.
     Principal(Arc<KnownClient>),

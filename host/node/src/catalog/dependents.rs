@@ -2,9 +2,9 @@
 //! depend on it.
 //!
 //! The leader of shard 0 checks when the change is submitted. A job checks again when it starts and
-//! before it switches. A timer that is set after the last check cannot be misread either, because it
-//! records its function's parameters. Guarantees that an objection names only the aliases and timers
-//! that the submitter may see.
+//! before it switches. A timer that is set after the last check cannot be misread either, because
+//! it records its function's parameters. Guarantees that an objection names only the aliases and
+//! timers that the submitter may see.
 
 use std::collections::BTreeSet;
 

@@ -555,7 +555,8 @@ impl Runner<'_> {
         self.propose(JobStep { job, tables, activates: false }).await
     }
 
-    /// Commits a step. It goes through the client, so that its time follows that of the copied rows.
+    /// Commits a step. It goes through the client, so that its time follows that of the copied
+    /// rows.
     async fn propose(&mut self, step: JobStep) -> Result<(), Error> {
         let revision = step.job.revision + 1;
         let outcome =
