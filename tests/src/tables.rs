@@ -3,6 +3,7 @@
 //! The audit derives index entries from the documented layout. It shares only the encodings of
 //! values with the code that maintains and checks indexes.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use aspen_client::{Client, Error, Item, KeyRange, ReadAt, ScanOptions, TransactionBuilder, Val};
@@ -14,6 +15,7 @@ use aspen_tables::schema::{IndexKind, Schema};
 use aspen_tables::tuple;
 use aspen_tables::value::Value;
 use bytes::Bytes;
+use futures::future::{join, join_all};
 use serde_json::json;
 
 /// The name of the table, and the alias of its component.
@@ -118,27 +120,49 @@ pub async fn execute(
 }
 
 /// Keeps a job from copying rows on the shards other than the first, by giving them descriptors
-/// with a later revision.
+/// with a later revision. A job replaces those when it starts to copy; see [`stalled_job`].
 pub async fn stall_jobs(client: &Client) {
-    let mut table = client.tables().describe(ITEM).await.unwrap();
-    table.revision += 1000;
-    store_copies(client, &table).await;
+    store_copies(client, &later_descriptor(client).await).await;
 }
 
-/// Undoes [`stall_jobs`].
+/// Undoes [`stall_jobs`] and [`stalled_job`].
 pub async fn release_jobs(client: &Client) {
     store_copies(client, &client.tables().describe(ITEM).await.unwrap()).await;
 }
 
-/// Waits until a job is retrying an error, and returns its number.
+/// Writes the descriptors of [`stall_jobs`] until a job is retrying an error, and returns its
+/// number. It must be running before the job starts to copy. A step of the job needs several round
+/// trips and validates the descriptor, so one of these writes precedes its commit.
 pub async fn stalled_job(client: &Client) -> u64 {
+    let descriptor = later_descriptor(client).await.encode();
+    let is_stalled = Cell::new(false);
+    let writers = client.router().all().skip(1).map(async |shard| {
+        let key = descriptor_key(ITEM, shard).unwrap();
+        while !is_stalled.get() {
+            client.forced().put(key.clone(), descriptor.clone()).await.unwrap();
+        }
+    });
+    let job = async {
+        let job = retrying_job(client).await;
+        is_stalled.set(true);
+        job
+    };
+    join(join_all(writers), job).await.1
+}
+
+async fn retrying_job(client: &Client) -> u64 {
     loop {
         let jobs = client.tables().jobs().await.unwrap();
-        if let Some(job) = jobs.iter().find(|job| job.error.is_some()) {
+        if let Some(job) = jobs.iter().find(|job| job.is_running() && job.error.is_some()) {
             return job.id;
         }
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
+}
+
+async fn later_descriptor(client: &Client) -> Descriptor {
+    let table = client.tables().describe(ITEM).await.unwrap();
+    Descriptor { revision: table.revision + 1000, ..table }
 }
 
 async fn store_copies(client: &Client, table: &Descriptor) {
@@ -194,7 +218,8 @@ fn audit_copies(client: &Client, items: &[Item], is_replicated: bool) {
     for shard in client.router().all().filter(|_| is_replicated) {
         for part in ["index/", "new/", "row/", "sequence/"] {
             let copy = format!("copy/{{{}}}/{part}", copy_tag(shard));
-            assert!(under(items, &copy).eq(under(items, part)), "tables: {copy} differs");
+            let [found, expected] = [&copy[..], part].map(|it| Vec::from_iter(under(items, it)));
+            assert_eq!(found, expected, "tables: {copy} on {shard} differs");
             count += under(items, part).count();
         }
     }
@@ -211,7 +236,7 @@ fn audit_index(items: &[Item], rows: &[(&[u8], Value)], entry: &IndexDescriptor)
         };
         let (tag, id) = pointer.split_at("{s0}".len());
         // Tests avoid the values that need escaping in a tag.
-        let mut key = if index.global { b"{".to_vec() } else { tag.to_vec() };
+        let mut key = if index.global { b"={".to_vec() } else { tag.to_vec() };
         match field(&index.fields[0]) {
             Value::Null => continue,
             Value::Text(text) => tuple::append_string(&mut key, tuple::TEXT, text.as_bytes()),

@@ -7,12 +7,14 @@ use std::thread;
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Entry, Outcome, Upload};
+use aspen_core::entry::{
+    CatalogChange, CheckedChange, Command, Deployment, Entry, Outcome, Source,
+};
 use aspen_core::function::{Call, CallInput, Functions};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
-use aspen_core::state::Model;
+use aspen_core::state::{Model, State};
 use aspen_core::val::{Val, decode_vals, encode_vals};
 use aspen_core::view::View;
 use aspen_functions::{Level, Options, STACK_BYTES, WasmFunctions, check};
@@ -56,9 +58,18 @@ impl Shard {
     fn upload(&mut self, name: &str) {
         let bytes = Bytes::from(component(name));
         check(&bytes).unwrap();
-        let name = Name::new(name).unwrap();
-        let outcome = self.apply(Command::Upload(Upload { name, bytes }));
-        assert!(matches!(outcome, Outcome::Uploaded { .. }));
+        let deployment = Deployment {
+            alias: Name::new(name).unwrap(),
+            component: ComponentHash::of(&bytes),
+            source: Source::Bytes(bytes),
+            canary: None,
+            allow: Default::default(),
+            is_dry_run: false,
+        };
+        let version = self.model.header().catalog;
+        let checked = CheckedChange::new(CatalogChange::Deploy(deployment), version);
+        let outcome = self.apply(Command::ChangeCatalog(checked.into()));
+        assert_eq!(outcome, Outcome::CatalogChanged { version: version.next(), job: None });
     }
 
     fn call(&mut self, component: &str, function: &str, args: &[Val]) -> Outcome {
@@ -118,7 +129,7 @@ fn functions_bank_moves_money_in_webassembly() {
     assert_eq!(aborted(&outcomes[3]), [Val::from("account ada has only 70")]);
     assert_eq!(returned(&outcomes[4]), [Val::U64(35)]);
     let record = model.get(&Key::try_from("account/ada").unwrap()).unwrap().unwrap();
-    assert_eq!((record.version.get(), record.mod_revision), (2, Revision::new(3)));
+    assert_eq!((record.version.get(), record.mod_revision), (2, Revision::new(4)));
     assert_eq!(record.value.as_bytes(), 70u64.to_le_bytes());
 }
 
@@ -189,7 +200,7 @@ fn functions_call_cost_is_deterministic() {
         key: b"k",
         shard: Some(ShardId::new(0)),
         router: ShardRouter::default(),
-        revision: Some(Revision::new(2)),
+        revision: Some(Revision::new(3)),
         time: Timestamp::new(0),
         seed: 0,
         caller: Caller::LOCAL,

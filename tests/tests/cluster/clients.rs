@@ -14,7 +14,7 @@ use std::time::Duration;
 use aspen_client::{Client, Options, Secret, Ticket};
 use aspen_core::access::{AccessChange, AuditKind, Grant, Permission, Signature};
 use aspen_core::codec::{decode, encode};
-use aspen_core::entry::Command;
+use aspen_core::entry::{CatalogChange, Command};
 use aspen_core::function::Call;
 use aspen_core::ids::{
     Caller, ComponentHash, LeaseId, LogIndex, Name, NodeId, ProfileId, RequestId, Revision,
@@ -115,6 +115,7 @@ pub fn about_keys() -> Vec<Request> {
 fn about_the_cluster() -> Vec<Request> {
     let (shard, component) = (SHARD, ComponentHash::new([7; 32]));
     let signature = Signature { component, publisher: Caller::new([7; 32]), bytes: "s".into() };
+    let change = CatalogChange::SwitchProfile(ProfileId::FIRST);
     vec![
         Request::Cluster,
         Request::Status,
@@ -148,9 +149,12 @@ fn about_the_cluster() -> Vec<Request> {
         Request::Jobs { shard },
         Request::Resharding { shard, plan: None },
         Request::Timers { shard, filter: Default::default(), after: None },
-        Request::CatalogLog { shard, after: Default::default() },
+        Request::StoredComponents,
+        Request::ChangeCatalog { shard, request: RequestId::default(), change: change.into() },
+        Request::AwaitCatalog { shard, version: Default::default() },
+        Request::Tables { shard, name: None },
         Request::Policy,
-        Request::SwitchProfile { shard, profile: ProfileId::FIRST },
+        Request::RaiseProtocol,
         Request::ReplayCall { shard, revision: Revision::new(1), component },
         Request::Lease { shard, lease: LeaseId::new(1) },
         Request::Leases { shard, after: LeaseId::new(1) },

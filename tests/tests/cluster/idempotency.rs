@@ -6,6 +6,7 @@ use aspen_client::ErrorKind::{
     Conflict, FailedPrecondition, FunctionError, IdempotencyMismatch, InvalidArgument,
     PermissionDenied, ResourceExhausted,
 };
+use aspen_client::tables::Allow;
 use aspen_client::{
     AccessChange, Client, Error, ErrorKind, Key, KeyRange, Name, Operation, Owner, QuotaLimit,
     ScanOptions, ShardId, Timestamp, Val, WatchFrom, WatchOptions, WriteCommand,
@@ -69,11 +70,12 @@ async fn repeated_call_returns_the_first_outcome_after_failover_and_upgrade() {
     }
 
     // The new version has neither function.
-    client.functions().upload("bank", wat::parse_str(UNRELATED).unwrap()).await.unwrap();
+    let functions = client.functions().allowing(Allow { signatures: true, ..Allow::default() });
+    functions.upload("bank", wat::parse_str(UNRELATED).unwrap()).await.unwrap();
     cluster.stop_node(cluster.leader().await).await;
     assert_eq!(transfer(&other, "pay", 9).await.unwrap(), replies[0]);
     assert_eq!(open(&once(&other, "open"), "ada").await.unwrap(), opened);
-    client.functions().upload("bank", guests::component("bank")).await.unwrap();
+    functions.upload("bank", guests::component("bank")).await.unwrap();
     assert_eq!(transfer(&other, "pay", 9).await.unwrap(), replies[0]);
     let all = client.scan_all(KeyRange::all(), ScanOptions::default()).await.unwrap();
     assert_eq!(all.iter().map(|item| item.record.version.get()).collect::<Vec<_>>(), [2, 2]);

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
+use aspen_client::tables::Allow;
 use aspen_client::{
     AccessChange, Client, Error, ErrorKind, Invocation, Name, ReadAt, Retention, Subscription, Val,
     ttl,
@@ -79,7 +80,7 @@ async fn live_query_follows_ranges_expiry_and_time_until_the_store_closes() {
 #[tokio::test]
 async fn live_query_survives_function_errors_and_deployments() {
     let (cluster, client) = start().await;
-    let functions = client.functions();
+    let functions = client.functions().allowing(Allow { signatures: true, ..Allow::default() });
     let bank = functions.upload("bank", component("bank")).await.unwrap();
     let mut balance = invocation("bank", "balance", &["ada".into()]).subscribe(&client);
     assert_eq!(failure(&mut balance).await, ErrorKind::FunctionError);

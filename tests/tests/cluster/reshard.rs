@@ -251,17 +251,17 @@ async fn quotas_hold_and_only_an_administrator_reshards() {
 }
 
 #[tokio::test]
-async fn shrinking_is_refused_if_the_quotas_would_not_fit() {
+async fn quota_limit_is_cluster_wide_so_all_quotas_fit_after_shrinking() {
     let cluster = Cluster::with_shards(1, 2, Timing::default()).await;
     let client = cluster.client().await;
     let limit = Some(QuotaLimit { keys: Some(3), bytes: None });
     let prefixes = Vec::from_iter((0..=QUOTAS_MAX).map(|it| format!("{{{it}}}*").parse().unwrap()));
-    for prefix in &prefixes {
-        client.admin().set_quota(prefix, limit).await.unwrap();
+    for prefixes in prefixes[..QUOTAS_MAX].chunks(32) {
+        let changes = prefixes.iter().map(|prefix| client.admin().set_quota(prefix, limit));
+        futures::future::try_join_all(changes).await.unwrap();
     }
-    let error = client.admin().reshard(1).await.unwrap_err();
-    assert!(error.to_string().contains("quotas; the limit is"), "{error}");
-    client.admin().set_quota(&prefixes[0], None).await.unwrap();
+    let error = client.admin().set_quota(&prefixes[QUOTAS_MAX], limit).await.unwrap_err();
+    assert!(error.to_string().contains(&format!("limit of {QUOTAS_MAX} quotas")), "{error}");
     reshard(&cluster, 1).await;
     assert_eq!(client.admin().quotas().await.unwrap().len(), QUOTAS_MAX);
     cluster.stop().await;

@@ -1,5 +1,6 @@
 //! Tests declared routing: validation, enforcement, and clients with stale declarations.
 
+use aspen_client::tables::Allow;
 use aspen_client::{Client, ErrorKind, GuestFault, Invocation, ReadAt, Refusal, Retention, Val};
 use aspen_core::function::ROUTING_SECTION;
 use aspen_functions::check;
@@ -8,7 +9,6 @@ use aspen_tables::component::append_section;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::component;
 use aspen_tests::typed::bank::Bank;
-use aspen_toolchain::client_gen::interface::Interface;
 
 use crate::cluster::access::{app, role};
 
@@ -21,7 +21,8 @@ fn bank(lines: &str) -> Vec<u8> {
 
 /// Deploys a bank through a new client, so that other clients keep their cached declarations.
 async fn deploy(cluster: &Cluster, lines: &str) {
-    cluster.client().await.functions().upload("bank", bank(lines)).await.unwrap();
+    let allow = Allow { signatures: true, ..Allow::default() };
+    cluster.client().await.functions().allowing(allow).upload("bank", bank(lines)).await.unwrap();
 }
 
 async fn add_user(client: &Client, directory: &str) -> Option<Val> {
@@ -56,8 +57,6 @@ fn changing_or_removing_a_tag_is_a_breaking_change() {
         ("open @cross-shard", "", 1),
     ] {
         let [old, new] = [old, new].map(|lines| check(&bank(lines)).unwrap());
-        assert_eq!(new.breaks(&old).len(), changes);
-        let [old, new] = [old, new].map(|manifest| Interface::new(&manifest, None).unwrap());
         assert_eq!(new.breaking_changes(&old).len(), changes);
     }
 }
@@ -137,7 +136,8 @@ async fn cluster_client_follows_upgrades_canaries_and_rollbacks() {
 
     // The manifest still describes the first version.
     let second = check(&bank(SECOND)).unwrap().component;
-    admin.functions().canary("bank", Some((second, 100))).await.unwrap();
+    let allow = Allow { signatures: true, ..Allow::default() };
+    admin.functions().allowing(allow).canary("bank", Some((second, 100))).await.unwrap();
     assert_eq!(typed.transfer("ada", "{t}1", 10).await.unwrap().from_balance, 80);
     cluster.stop().await;
 }

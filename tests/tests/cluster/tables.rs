@@ -308,9 +308,11 @@ async fn permissions_and_key_scopes_apply_to_tables() {
     }
     write(&outsider).await.unwrap();
 
-    // Skipping the registration does not give a component more than its deployer has.
-    let unchecked = outsider.functions().unchecked();
-    unchecked.upload(ITEM, component(&schema(1, &[]))).await.unwrap();
+    // Declaring a table does not give a component more than its deployer has.
+    assert_fails(upload(&outsider, &schema(1, &[])).await, ErrorKind::PermissionDenied, "");
+    let may = ["deploy:item", "read:@table/item/schema/*"];
+    let describer = tenant(&cluster, &admin, "describer", &may).await.client;
+    upload(&describer, &schema(1, &[])).await.unwrap();
     assert_fails(execute(&outsider, 1, Get, key(1)).await, ErrorKind::FunctionFault, "key scope");
     admin.functions().remove_alias(ITEM).await.unwrap();
     upload(&reader, &schema(1, &["by_color"])).await.unwrap();

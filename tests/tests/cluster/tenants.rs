@@ -390,7 +390,7 @@ async fn cluster_tenant_that_deletes_large_values_does_not_fail_a_backup() {
     let directory = tempfile::tempdir().unwrap();
     let files = Files::new(&directory.path().join("backup"), Keys::default());
     backup::create(&admin, &files, None, delete).await.unwrap();
-    let (_, saved) = Restorable::find(&files, None).unwrap().hash().unwrap();
+    let saved = Restorable::find(&files, None).unwrap().dry_run().unwrap().hash;
     assert_eq!(saved, RecordsHash::of_cluster(&admin, None, drop).await.unwrap());
     cluster.stop().await;
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use aspen_client::tables::Allow;
 use aspen_client::{
     AccessChange, Client, ErrorKind, FirstRun, KeyRange, Name, Timer, TimerFilter, Val,
 };
@@ -87,10 +88,11 @@ async fn cluster_failed_timer_survives_a_restart_and_follows_its_alias() {
     let client = cluster.client().await;
     let probe = client.functions().upload("other", component("probe")).await.unwrap();
     client.call("other", "disarm", "{0}", &["a/{0}".into()]).await.unwrap();
-    client.functions().upload("probe", component("bank")).await.unwrap();
+    let functions = client.functions().allowing(Allow { signatures: true, ..Allow::default() });
+    functions.upload("probe", component("bank")).await.unwrap();
     assert!(client.timers().retry("probe", "a/{0}").await.unwrap(), "aliases share no timers");
     fails_with(&client, "no such function").await;
-    client.functions().set_alias("probe", probe).await.unwrap();
+    functions.set_alias("probe", probe).await.unwrap();
     client.put("a/{0}/oil", "").await.unwrap();
     assert!(client.timers().retry("probe", "a/{0}").await.unwrap());
     until("it fires", async || timers(&client, false).await.is_empty()).await;

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::fmt::Debug;
 
+use aspen_client::tables::Allow;
 use aspen_client::typed::{Call, Changes, Component, FromPayload, Table, TypedCallError};
 use aspen_client::{
     Client, Error, ErrorKind, Expectation, GuestFault, Key, Read, ReadAt, Refusal, Timestamp,
@@ -101,7 +102,8 @@ async fn cluster_typed_call_reports_a_changed_signature() {
     let store = aspen_node::open(dir.path()).await.unwrap();
     let client = store.client();
     let bank = Bank::new(client.clone());
-    client.functions().upload("bank", component("echo")).await.unwrap();
+    let functions = client.functions().allowing(Allow { signatures: true, ..Allow::default() });
+    functions.upload("bank", component("echo")).await.unwrap();
     let (gone, message) = change(bank.touch().key("k")).await;
     assert_eq!(gone, ErrorKind::FailedPrecondition);
     assert_eq!(
@@ -114,7 +116,7 @@ async fn cluster_typed_call_reports_a_changed_signature() {
     assert!(missing.contains("and touch: func();"), "{missing}");
 
     // Call the same functions with the outdated signatures that an older client might use.
-    client.functions().upload("bank", component("bank")).await.unwrap();
+    functions.upload("bank", component("bank")).await.unwrap();
     let old = Component::new(client.clone(), "bank");
     let mut open = old.call::<(), String>("open");
     open.arg("ada");

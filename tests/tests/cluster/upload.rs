@@ -1,5 +1,5 @@
-//! Large components on real clusters are uploaded in parts to every shard and can be called on
-//! every node. Interrupted uploads leave nothing behind.
+//! Large components on real clusters are uploaded in parts, copied to every shard, and can be
+//! called on every node. Interrupted uploads leave nothing behind.
 
 use std::cell::RefCell;
 
@@ -31,8 +31,8 @@ async fn cluster_large_component_uploads_in_parts_and_runs_on_every_node() {
     let note = |progress: UploadProgress| seen.borrow_mut().push(progress.sent);
     let hash = client.functions().upload_with("bank", bank.clone(), note).await.unwrap();
     let seen = seen.into_inner();
-    assert!(seen.is_sorted() && seen.len() >= 12, "a part at a time: {seen:?}");
-    assert_eq!(*seen.last().unwrap(), 2 * bank.len() as u64);
+    assert!(seen.is_sorted() && seen.len() >= 6, "a part at a time: {seen:?}");
+    assert_eq!(*seen.last().unwrap(), bank.len() as u64);
     for key in ["a", "b", "c", "d", "e"] {
         touch(&client, key).await.unwrap();
     }
@@ -42,7 +42,7 @@ async fn cluster_large_component_uploads_in_parts_and_runs_on_every_node() {
     let seen = RefCell::new(vec![]);
     let note = |progress: UploadProgress| seen.borrow_mut().push(progress.sent);
     client.functions().upload_with("other", bank.clone(), note).await.unwrap();
-    assert_eq!(seen.into_inner(), [bank.len() as u64, 2 * bank.len() as u64]);
+    assert_eq!(seen.into_inner(), [bank.len() as u64]);
     for node in 0..3 {
         cluster.stop_node(node).await;
         cluster.start_node(node).await;

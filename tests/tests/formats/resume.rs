@@ -7,8 +7,8 @@
 use std::path::Path;
 
 use aspen_client::{Cause, ChangeSet, Error, Lease, Val};
-use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{ComponentHash, Name, ShardId};
+use aspen_core::entry::Outcome;
+use aspen_core::ids::{ComponentHash, ShardId};
 use aspen_core::refusal::Refusal;
 use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
 
@@ -108,8 +108,7 @@ async fn finishes_upload(set: &Path, store: &Store) {
     let component = ComponentHash::of(&bank(set, 3));
     let whole = Outcome::PartStored { bytes: bank(set, 3).len() as u64 };
     assert_eq!(store.request(DELIVERED + 2, part(set, false)).await, whole);
-    let finish = Command::FinishUpload { name: Name::new("parts").unwrap(), component };
-    assert_eq!(store.request(DELIVERED + 3, finish).await, Outcome::Uploaded { component });
+    store.client.functions().set_alias("parts", component).await.unwrap();
     store.client.call("parts", "touch", &tags()[0], &[]).await.unwrap();
 }
 

@@ -2,7 +2,6 @@
 
 use aspen_core::access::{AccessChange, AccessList, AuditKind, Signature};
 use aspen_core::ids::{Caller, ComponentHash, Name, NodeId, Owner, Timestamp};
-use aspen_core::state::{CatalogChange, CatalogItem};
 use aspen_core::view::AliasTarget;
 use aspen_protocol::{ClientUsage, ErrorReply, Request, Response};
 
@@ -23,7 +22,6 @@ pub fn requests() -> Vec<Request> {
         .chain([
             Request::Access,
             Request::Policy,
-            Request::CatalogLog { shard: Default::default(), after: Timestamp::new(300) },
             Request::Usage,
             Request::Holdings { shard: Default::default() },
             sign,
@@ -38,10 +36,6 @@ pub fn responses() -> Vec<Response> {
         ClientUsage { key, requests: 300, units: 300, connections: 1, denied: 2, over_budget: 1 };
     vec![
         Response::Policy(Box::default()),
-        Response::CatalogLog(vec![CatalogChange {
-            time: Timestamp::new(300),
-            before: CatalogItem::Retention(Default::default()),
-        }]),
         Response::Access { epoch: 300, list: Box::new(AccessList::bootstrap([key])) },
         Response::AccessChanged { epoch: 300, unresponsive: vec![NodeId::new(1)] },
         Response::Usage(vec![usage]),

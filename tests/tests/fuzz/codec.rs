@@ -9,20 +9,18 @@ use std::fmt::Debug;
 use aspen_core::change::{Cause, Change, ChangeSet};
 use aspen_core::codec::{decode, encode};
 use aspen_core::digest::Digest;
-use aspen_core::entry::{Command, DryRun, Entry, Outcome, QueryReply, Upload, UploadPart};
+use aspen_core::entry::{Command, DryRun, Entry, Outcome, QueryReply, UploadPart};
 use aspen_core::function::{
     Call, CallEnd, CallEndKind, CallRecord, FunctionStatistics, GuestFault,
 };
 use aspen_core::ids::{
-    Caller, ComponentHash, ComponentRef, Fuel, LeaseId, LogIndex, Name, NodeId, ProfileId,
-    RequestId, Revision, SessionId, ShardId, Timestamp, TxnId, Version, ViewId,
+    Caller, CatalogVersion, ComponentHash, ComponentRef, Fuel, LeaseId, LogIndex, Name, NodeId,
+    ProfileId, RequestId, Revision, SessionId, ShardId, Timestamp, TxnId, Version, ViewId,
 };
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::{Placement, PlacementChange};
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{
-    FirstRun, LastRun, NewTimer, Retention, StateHash, Timer, TimerPage, Verification,
-};
+use aspen_core::state::{FirstRun, LastRun, NewTimer, StateHash, Timer, TimerPage, Verification};
 use aspen_core::transaction::{
     Actual, Compare, ConflictError, Expectation, Expiry, Operation, OperationResult, Read,
     Relation, Transact, WriteOp,
@@ -44,7 +42,7 @@ use proptest::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::fuzz::access;
+use crate::fuzz::{access, catalog};
 
 /// Maximum number of bytes that decoding may allocate beyond the value's own size. serde
 /// preallocates at most 1 MiB per list, lists nest four deep, and a growing list is copied a few
@@ -110,19 +108,15 @@ fn commands() -> Vec<Command> {
     let component = ComponentRef::Name(Name::new("bank").unwrap());
     let args = encode_vals(&vals()).unwrap();
     let call = Call { reads: reads(), ..Call::new(key("c"), component, "f".into(), args) };
-    let upload = Upload { name: Name::new("n").unwrap(), bytes: Bytes::from_static(b"wasm") };
     let txn = TxnId { started: Timestamp::new(300), coordinator: SHARD, nonce: 9 };
     let (prepare_ids, time) = (vec![(SHARD, 4)], Timestamp::new(300));
     let decision = Decision::Commit { branches: vec![Some(Branch::Then)], prepare_ids, time };
     let later = Call { reads: vec![], ..call.clone() };
     let (first, every_ms) = (FirstRun::After(300), Some(3_000));
-    let (name, component) = (|| Name::new("n").unwrap(), ComponentHash::new([7; 32]));
-    vec![
+    let mut commands = vec![
         Command::SetTimer(NewTimer { call: later, first, every_ms }),
         Command::CancelTimer(timer().id()),
-        Command::Retain(Retention { ms: 300, bytes: 1 << 30 }),
         Command::SpaceAlarm(true),
-        Command::SwitchProfile(ProfileId::new(300)),
         Command::Prepare(Prepare::of(txn, Default::default(), transact.clone())),
         Command::Decide(Decide { txn, decision: decision.clone(), replies: vec![] }),
         Command::Decide(Decide {
@@ -139,22 +133,18 @@ fn commands() -> Vec<Command> {
         Command::OpenSession,
         Command::Transact(transact),
         Command::Call(call),
-        Command::Upload(upload),
         Command::Tick,
-        Command::Point { name: name(), component, source: None },
-        Command::RemoveName { name: name() },
-        Command::LimitFuel { name: name(), limit: Some(Fuel::new(7)) },
-        Command::Canary { name: name(), canary: Some((component, 5)), source: None },
         Command::Verify,
         Command::Resume { gap_ms: 300 },
         Command::UploadPart(UploadPart {
-            component,
+            component: ComponentHash::new([7; 32]),
             total: 300,
             offset: 5,
             bytes: Bytes::from_static(b"wasm"),
         }),
-        Command::FinishUpload { name: name(), component },
-    ]
+    ];
+    commands.extend(catalog::commands());
+    commands
 }
 
 fn request_id() -> RequestId {
@@ -191,14 +181,12 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::Committed { revision, time, succeeded: true, results },
         Outcome::Conflict { revision, conflicts: vec![conflict.clone(), conflict] },
         Outcome::Returned { revision, values, fuel, writes: 2 },
-        Outcome::Uploaded { component: ComponentHash::new([7; 32]) },
-        Outcome::AliasSet,
+        Outcome::CatalogChanged { version: CatalogVersion::new(300), job: Some(300) },
+        Outcome::Refused(Refusal::Objection { reason: "why".into() }),
         Outcome::PartStored { bytes: 300 },
-        Outcome::NameRemoved { existed: true, components: 300 },
         Outcome::Ticked,
         Outcome::TimerSet { due: time },
         Outcome::TimerChanged { existed: true },
-        Outcome::ProfileSwitched { profile: ProfileId::new(300) },
         Outcome::Prepared(Vote {
             prepare_id: 4,
             parts: vec![PartVote::Yes { reads_hold: true, then: vec![], otherwise: vec![] }],
@@ -250,6 +238,7 @@ fn requests() -> Vec<Request> {
     let mut requests: Vec<Request> = commands().into_iter().map(write).collect();
     requests.push(across);
     requests.extend(access::requests());
+    requests.extend(catalog::requests());
     requests.extend([
         Request::Cluster,
         Request::Get { shard: SHARD, keys, reads: reads(), consistency },
@@ -265,7 +254,6 @@ fn requests() -> Vec<Request> {
         },
         Request::Statistics { shard: SHARD },
         Request::Timers { shard: SHARD, filter: Default::default(), after: None },
-        Request::SwitchProfile { shard: SHARD, profile: ProfileId::new(300) },
         Request::Verify { shard: SHARD },
         Request::Verified { shard: SHARD, index: LogIndex::new(300) },
         Request::Disk,
@@ -352,6 +340,7 @@ fn responses() -> Vec<Response> {
     ];
     responses.extend(responses_about_functions());
     responses.extend(access::responses());
+    responses.extend(catalog::responses());
     responses
 }
 

@@ -3,6 +3,7 @@
 use aspen_fuzz::Counting;
 
 mod access;
+mod catalog;
 mod codec;
 mod components;
 mod frames;

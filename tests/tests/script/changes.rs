@@ -7,9 +7,9 @@
 
 use aspen::txn_text::parse_ms;
 use aspen_core::change::{Cause, Change, Image};
-use aspen_core::entry::Command;
+use aspen_core::entry::CatalogChange;
 use aspen_core::ids::Revision;
-use aspen_core::key::escape;
+use aspen_core::key::{Key, Kind, escape};
 use aspen_core::state::{Retention, State};
 
 use crate::script::print::print;
@@ -30,6 +30,10 @@ pub fn changes(world: &World) -> Vec<String> {
         }
         for set in model.changes(Revision::default()) {
             lines.push(world.on(shard, &format!("{} by {}", set.revision, cause(&set.cause))));
+            if set.changes.iter().any(|change| is_of_catalog(&change.key)) {
+                lines.push(world.on(shard, "   the catalog"));
+                continue;
+            }
             let line = |Change { key, before, after }: &Change| {
                 let line = format!("   {key}: {} -> {}", image(before), image(after));
                 world.on(shard, &line)
@@ -44,9 +48,11 @@ pub fn retain(world: &mut World, words: &str) -> Vec<String> {
     let (time, bytes) = first_word(words);
     let ms = parse_ms(time).expect("retain has a time such as 10s");
     let bytes = if bytes.is_empty() { u64::MAX } else { number(bytes, "retain TIME BYTES") };
-    let all: Vec<_> = world.shards().collect();
-    let retain = |shard| print(&world.run(shard, Command::Retain(Retention { ms, bytes })));
-    all.into_iter().flat_map(retain).collect()
+    print(&world.change_catalog(CatalogChange::SetRetention(Retention { ms, bytes })))
+}
+
+fn is_of_catalog(key: &Key) -> bool {
+    matches!(key.internal_parts(), Some((Kind::Catalog, _)))
 }
 
 fn cause(cause: &Cause) -> String {

@@ -3,10 +3,11 @@
 //! In scripts, a component is a string, which is also printed in place of its hash.
 
 use aspen_core::apply::resolve;
-use aspen_core::entry::{Command, Upload};
+use aspen_core::entry::{CatalogChange, Command, Deployment, Outcome, Source};
 use aspen_core::function::Call;
 use aspen_core::ids::{ComponentHash, ComponentRef, Name, ShardId};
 use aspen_core::key::Key;
+use aspen_core::state::{Allow, State};
 use aspen_core::val::encode_vals;
 use aspen_core::view::Components;
 use bytes::Bytes;
@@ -25,22 +26,46 @@ const SHARE_KEYS: u32 = 10_000;
 pub fn change(world: &mut World, word: &str, rest: &str) -> Vec<String> {
     let (name, rest) = first_word(rest);
     let (text, rest) = first_word(rest);
-    let (alias, component) = (|| name_of(name), ComponentHash::of(text.as_bytes()));
-    let command = match word {
+    let change = match word {
         "upload" => {
-            world.name(&component.to_string(), text);
-            let bytes = Bytes::copy_from_slice(text.as_bytes());
-            Command::Upload(Upload { name: alias(), bytes })
+            world.name(&ComponentHash::of(text.as_bytes()).to_string(), text);
+            deploy(name, text, Source::Bytes(Bytes::copy_from_slice(text.as_bytes())), None)
         }
-        "point" => Command::Point { name: alias(), component, source: None },
-        "remove" => Command::RemoveName { name: alias() },
+        "point" => deploy(name, text, Source::Stored, None),
+        "remove" => return remove(world, name),
+        "canary" if text == "off" => {
+            CatalogChange::EndCanary { alias: name_of(name), allow: Allow::default() }
+        }
         "canary" => {
-            let share = || (component, number(rest, "canary NAME TEXT PERCENT"));
-            Command::Canary { name: alias(), canary: (text != "off").then(share), source: None }
+            deploy(name, text, Source::Stored, Some(number(rest, "canary NAME TEXT PERCENT")))
         }
-        _ => Command::Call(call(name, text)),
+        _ => return print(&world.run(SHARD, Command::Call(call(name, text)))),
     };
-    print(&world.run(SHARD, command))
+    print(&world.change_catalog(change))
+}
+
+fn deploy(name: &str, text: &str, source: Source, canary: Option<u8>) -> CatalogChange {
+    CatalogChange::Deploy(Deployment {
+        alias: name_of(name),
+        component: ComponentHash::of(text.as_bytes()),
+        source,
+        canary,
+        allow: Allow::default(),
+        is_dry_run: false,
+    })
+}
+
+/// Removes an alias, and reports how many components were removed with it.
+fn remove(world: &mut World, name: &str) -> Vec<String> {
+    let before = world.model(SHARD).header().components;
+    let change = CatalogChange::RemoveAlias { alias: name_of(name), allow: Allow::default() };
+    let outcome = world.change_catalog(change);
+    let mut lines = print(&outcome);
+    if let Outcome::CatalogChanged { .. } = outcome {
+        let removed = before - world.model(SHARD).header().components;
+        lines.push(format!("removed with {removed} components"));
+    }
+    lines
 }
 
 /// Builds a function call with `log` as its key.

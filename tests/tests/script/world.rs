@@ -5,10 +5,10 @@
 
 use aspen_core::apply::apply;
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, Entry, Outcome};
+use aspen_core::entry::{CatalogChange, CheckedChange, Command, Entry, Outcome};
 use aspen_core::ids::{Caller, RequestId, SessionId, ShardId, Timestamp};
 use aspen_core::placement::ShardRouter;
-use aspen_core::state::{Model, State};
+use aspen_core::state::{Catalog, Model, State};
 use aspen_core::transaction::Transact;
 use bytes::Bytes;
 
@@ -96,6 +96,21 @@ impl World {
     pub fn run(&mut self, shard: ShardId, command: Command) -> Outcome {
         let request = self.next_request(shard);
         self.entry(shard, Some(request), command)
+    }
+
+    /// Changes the catalog on shard 0, and installs it on the other shards. Only shard 0 gets the
+    /// components.
+    pub fn change_catalog(&mut self, change: CatalogChange) -> Outcome {
+        let checked = CheckedChange::new(change, self.model(Catalog::SHARD).header().catalog);
+        let outcome = self.run(Catalog::SHARD, Command::ChangeCatalog(checked.into()));
+        for shard in self.shards().filter(|shard| *shard != Catalog::SHARD) {
+            let source = self.model(Catalog::SHARD);
+            let installed = self.model(shard).header().catalog;
+            let update = Catalog::update(source, &source.header(), installed);
+            let install = Command::InstallCatalog(update.expect("the model never fails").into());
+            assert_eq!(self.entry(shard, None, install), Outcome::Ticked);
+        }
+        outcome
     }
 
     /// Returns the next request of session 1 on a shard.

@@ -3,17 +3,19 @@
 use std::cell::Cell;
 use std::fmt::Debug;
 
-use aspen_client::tables::{Descriptor, ImportMode, Query, Schema, Type};
+use aspen_client::tables::{Allow, Descriptor, ImportMode, Query, Schema, Type};
 use aspen_client::{Client, ComponentHash, ErrorKind, ReadAt};
+use aspen_core::limits::COMPONENT_BYTES_MAX;
 use aspen_core::placement::is_descriptor_key;
 use aspen_node::Timing;
 use aspen_tables::component::append_schemas;
 use aspen_tables::guest::Operation::{Delete, Get, Scan, Upsert};
 use aspen_tables::value::Value;
 use aspen_tests::cluster::Cluster;
+use aspen_tests::guests::{self, padded};
 use aspen_tests::tables::{
-    INDEXES, ITEM, audit, component, execute, key, release_jobs, row, scan, schema, shop,
-    stall_jobs, stalled_job,
+    INDEXES, ITEM, args, audit, component, execute, key, release_jobs, row, scan, schema, shop,
+    stalled_job,
 };
 use futures::future::{join, join_all, try_join_all};
 
@@ -84,8 +86,16 @@ async fn unique_build_names_duplicates_and_leaves_the_old_component_active() {
 
 #[tokio::test]
 async fn incompatible_uploads_canaries_and_rollbacks_are_refused() {
-    let (cluster, client) = start(&["by_color"], 4).await;
-    let (functions, old) = (client.functions(), active(&client).await);
+    let cluster = Cluster::with_shards(1, 3, Timing::default()).await;
+    let client = cluster.client().await;
+    let functions = client.functions();
+    // The component of version 2 remains stored when its table is replaced by one of version 1.
+    let new = functions.upload("next", component(&schema(2, &[]))).await.unwrap();
+    client.tables().drop_table(ITEM).await.unwrap();
+    let old = upload(&client, &schema(1, &["by_color"])).await.unwrap();
+    for id in 0..4 {
+        execute(&client, id, Upsert, row(id, "red", Some(id), id)).await.unwrap();
+    }
     let refused = |result, text| assert_fails::<()>(result, ErrorKind::FailedPrecondition, text);
     let [mut retyped, mut rekeyed, mut reindexed] = [(); 3].map(|()| schema(1, &INDEXES));
     retyped.fields[4].ty = Type::S32;
@@ -103,8 +113,6 @@ async fn incompatible_uploads_canaries_and_rollbacks_are_refused() {
     ] {
         refused(upload(&client, &schema).await.map(drop), text);
     }
-    let new = functions.unchecked().upload("next", component(&schema(2, &[]))).await;
-    let new = new.unwrap();
     refused(functions.canary(ITEM, Some((new, 50))).await, "a canary cannot migrate");
     assert_eq!((active(&client).await, stored(&client, "").await), (old, before));
 
@@ -112,8 +120,10 @@ async fn incompatible_uploads_canaries_and_rollbacks_are_refused() {
     functions.set_alias(ITEM, new).await.unwrap();
     refused(functions.set_alias(ITEM, old).await, "cannot read rows of version 2");
     refused(functions.canary(ITEM, Some((old, 50))).await, "cannot read rows of version 2");
-    functions.unchecked().set_alias(ITEM, old).await.unwrap();
-    assert_fails(execute(&client, 1, Get, key(1)).await, ErrorKind::FunctionFault, "version 2");
+    refused(functions.rollback(ITEM, old).await, "cannot read rows of version 2");
+    let pinned =
+        client.call(&format!("sha256:{old}"), "execute", shop(1), &args(Get, key(1))).await;
+    assert_fails(pinned, ErrorKind::FunctionFault, "version 2");
     cluster.stop().await;
 }
 
@@ -128,7 +138,6 @@ async fn footprint(client: &Client) -> impl PartialEq + Debug + use<> {
 
 /// Starts a stalled deployment, and abandons it as a killed client would. Returns its job.
 async fn abandon(client: &Client, schema: &Schema) -> u64 {
-    stall_jobs(client).await;
     tokio::select! {
         result = upload(client, schema) => panic!("{result:?}"),
         job = stalled_job(client) => job,
@@ -280,24 +289,30 @@ async fn upload_after_a_rollback_during_its_own_cleanup_takes_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn job_during_an_upload_fails_it_only_if_the_upload_has_missed_the_job() {
+async fn job_during_an_upload_precedes_it_on_every_shard() {
     let (cluster, client) = start(&[], 8).await;
     let client = &client;
-    // Runs a whole job once the first shard has the component.
-    let interrupted = async |alias, bytes, next: Schema| {
+    // Runs a whole job once the first part of the component is stored.
+    let interrupted = async |alias, bytes: &[u8], next: Schema| {
         let next = Cell::new(Some(next));
         let deploy = |_| {
             let Some(next) = next.take() else { return };
             let runtime = tokio::runtime::Handle::current();
             tokio::task::block_in_place(|| runtime.block_on(upload(client, &next))).unwrap();
         };
-        client.functions().upload_with(alias, bytes, deploy).await
+        let functions = client.functions().allowing(Allow { signatures: true, ..Allow::default() });
+        functions.upload_with(alias, padded(bytes, COMPONENT_BYTES_MAX), deploy).await
     };
     let next = schema(1, &["by_color"]);
-    interrupted("other", component(&next), next).await.unwrap();
+    interrupted("other", &component(&next), next).await.unwrap();
 
-    let without_tables = aspen_tests::guests::component("bank").into();
-    let missed = interrupted(ITEM, without_tables, schema(1, &["by_color", "by_price"])).await;
-    assert_fails(missed, ErrorKind::OutcomeUnknown, "started at the same time");
+    let next = schema(1, &["by_color", "by_price"]);
+    let bank = interrupted(ITEM, &guests::component("bank"), next).await.unwrap();
+    assert_eq!(active(client).await, bank);
+    for tag in 0..20 {
+        client.call(ITEM, "touch", tag.to_string(), &[]).await.unwrap();
+    }
+    assert_eq!(client.tables().describe(ITEM).await.unwrap().indexes.len(), 2);
+    assert_eq!(audit(client).await.unwrap().len(), 8);
     cluster.stop().await;
 }

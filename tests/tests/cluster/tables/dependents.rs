@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aspen_client::ErrorKind::{FailedPrecondition, FunctionFault, PermissionDenied};
+use aspen_client::ErrorKind::{FailedPrecondition, FunctionFault};
 use aspen_client::tables::{Allow, Field, Type};
 use aspen_client::{Client, FirstRun, Timer, TimerFilter, TimerState, Timestamp};
 use aspen_tables::guest::Operation::{Insert, NextId};
@@ -66,11 +66,11 @@ async fn discarding_a_field_needs_confirmation_and_names_its_users() {
 #[tokio::test]
 async fn changes_that_would_break_a_pending_timer_are_refused() {
     let (cluster, client) = start(&[], 0).await;
-    let functions = client.functions();
+    let functions = client.functions().allowing(Allow { signatures: true, ..Allow::default() });
     let edited = |from, to| edited_component(&schema(1, &[]), from, to);
     let lacking = edited(r#""execute") (param "operation""#, r#""run") (param "operation""#);
     let earlier = functions.upload(ITEM, lacking).await.unwrap();
-    upload(&client, &schema(1, &[])).await.unwrap();
+    functions.upload(ITEM, component(&schema(1, &[]))).await.unwrap();
     set_timer(&client, ITEM, DAY_MS).await;
     let before = functions.list().await.unwrap();
     let swapped =
@@ -162,8 +162,8 @@ async fn deployment_by_another_principal_keeps_the_key_scope() {
         assert_fails(outside, FunctionFault, "key scope");
         execute(&owner, 1, NextId, vec!["s1".into()]).await.unwrap();
     }
-    let staged = owner.call("item~0123456789abcdef", "put", "k", &["k".into()]).await;
-    assert_fails(staged, PermissionDenied, "admin");
+    let aliases = admin.functions().list().await.unwrap();
+    assert!(aliases.iter().map(|alias| alias.name.as_str()).eq([ITEM]), "{aliases:?}");
     assert_eq!(outsider.tables().jobs().await.unwrap(), []);
 
     // A job protects the timers of other principals without naming them.

@@ -192,13 +192,19 @@ async fn restore_builds_one_copy_per_shard() {
 #[tokio::test]
 async fn permissions_and_quotas_cover_the_copies() {
     let (cluster, admin) = start(&[], 2).await;
-    let all = ["deploy:item", "call:item", "read:@table/item/*", "write:@table/item/*"];
-    for (name, count) in [("outsider", 2), ("reader", 3), ("owner", 4)] {
+    let all = [
+        "deploy:item",
+        "call:item",
+        "read:@table/item/schema/*",
+        "read:@table/item/*",
+        "write:@table/item/*",
+    ];
+    for (name, count) in [("outsider", 3), ("reader", 4), ("owner", 5)] {
         let client = tenant(&cluster, &admin, name, &all[..count]).await.client;
         admin.functions().remove_alias(ITEM).await.unwrap();
-        client.functions().unchecked().upload(ITEM, component(&replicated(1, &[]))).await.unwrap();
-        assert_eq!(execute(&client, 0, Get, key(1)).await.is_ok(), count >= 3, "{name}");
-        assert_eq!(execute(&client, 0, Delete, key(1)).await.is_ok(), count == 4, "{name}");
+        upload(&client, &replicated(1, &[])).await.unwrap();
+        assert_eq!(execute(&client, 0, Get, key(1)).await.is_ok(), count >= 4, "{name}");
+        assert_eq!(execute(&client, 0, Delete, key(1)).await.is_ok(), count == 5, "{name}");
     }
     // One full shard rejects the write on all of them.
     let prefix = format!("@table/item/copy/{{{}}}/*", copy_tag(ShardId::new(2)));
