@@ -7,10 +7,13 @@
 use std::path::Path;
 
 use aspen_client::{Cause, ChangeSet, Error, Lease, Val};
-use aspen_core::entry::Outcome;
-use aspen_core::ids::{ComponentHash, ShardId};
+use aspen_core::codec::decode;
+use aspen_core::entry::{CatalogChange, Deployment, Outcome, Source};
+use aspen_core::ids::{ComponentHash, Name, RequestId, ShardId};
 use aspen_core::refusal::Refusal;
-use aspen_tests::lone_node::{NO_SNAPSHOTS, Store, until};
+use aspen_core::state::Catalog;
+use aspen_protocol::{Request, Response};
+use aspen_tests::lone_node::{NO_SNAPSHOTS, SESSION, Store, until};
 
 use crate::formats::content::{
     BASE, BEFORE, DAY, DELIVERED, PAIRS, SHARDS, TIMER_AFTER, account, bank, part, reported, tags,
@@ -108,8 +111,30 @@ async fn finishes_upload(set: &Path, store: &Store) {
     let component = ComponentHash::of(&bank(set, 3));
     let whole = Outcome::PartStored { bytes: bank(set, 3).len() as u64 };
     assert_eq!(store.request(DELIVERED + 2, part(set, false)).await, whole);
-    store.client.functions().set_alias("parts", component).await.unwrap();
-    store.client.call("parts", "touch", &tags()[0], &[]).await.unwrap();
+
+    let deployment = Deployment {
+        alias: Name::new("parts").unwrap(),
+        component,
+        source: Source::Stored,
+        canary: None,
+        allow: Default::default(),
+        is_dry_run: false,
+    };
+    let request = RequestId { session: SESSION, sequence: DELIVERED + 3, acknowledged: 1 };
+    let change = Box::new(CatalogChange::Deploy(deployment));
+    let response =
+        store.ask(&Request::ChangeCatalog { shard: Catalog::SHARD, request, change }).await;
+    let Response::Outcome(outcome) = &response else { panic!("{response:?}") };
+    let outcome = decode(outcome).unwrap();
+    let Outcome::CatalogChanged { version, job: None } = outcome else { panic!("{outcome:?}") };
+    until("every shard installs it", async || {
+        let mut shards = store.shards().into_iter();
+        shards.all(|shard| store.node.shard_status(shard).unwrap().catalog == version)
+    })
+    .await;
+    for tag in tags() {
+        store.client.call("parts", "touch", &tag, &[]).await.unwrap();
+    }
 }
 
 async fn balance(store: &Store, tag: &str, name: &str) -> u64 {
