@@ -174,6 +174,11 @@ async fn store_copies(client: &Client, table: &Descriptor) {
 /// Asserts that, in one snapshot, every index that any shard may read matches the rows. Returns the
 /// values of the rows by id.
 pub async fn audit(client: &Client) -> Result<BTreeMap<u32, Vec<Value>>, Error> {
+    // The snapshot must be compared with the layout in which it was taken.
+    client.rerouting(|pinned| async move { audit_layout(&pinned).await }).await
+}
+
+async fn audit_layout(client: &Client) -> Result<BTreeMap<u32, Vec<Value>>, Error> {
     let options = ScanOptions::default().at(ReadAt::Snapshot);
     let items = client.scan_all(KeyRange::prefix("@table/item/"), options).await?;
     let shadows: BTreeMap<_, _> = under(&items, "new/").collect();

@@ -11,7 +11,7 @@
 //!
 //! Guarantees that the target's new indexes always match the shadow rows, and that a copied row
 //! without a marker has an up-to-date shadow. Rows keep their keys, so watches and permissions are
-//! unaffected. The model is gh-ost's ghost table. Out of scope: running the steps (`aspen-client`).
+//! unaffected. The model is gh-ost's ghost table. Out of scope: running the steps (`aspen-node`).
 
 use std::ops::Range;
 

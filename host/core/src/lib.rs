@@ -35,7 +35,7 @@
 //! key since it was created: 1, 2, ...; 0 = absent), **create revision**, **mod revision**;
 //! **revision** (a shard's strictly increasing commit counter); **tombstone** (a marker for a
 //! deleted key); **lease** (its keys are deleted when it expires); **view** (a read at one
-//! revision).
+//! revision); **tag** (the part of a key in braces, which determines its shard).
 //!
 //! **Changes.** **Change set** (all changes in one revision, with the previous records and the
 //! cause), **change log** (a shard's recent change sets), **retention** (the change log's limits),

@@ -302,7 +302,7 @@ pub enum Refusal {
     LeaseKeyDenied { lease: LeaseId },
     /// The entry was prepared for another state of the catalog. The node prepares it again.
     #[snafu(display("the catalog changed during the request: try again"))]
-    CatalogChanged,
+    CatalogStale,
     /// The change would make the catalog too large.
     #[snafu(display(
         "the catalog has reached the limit of {CATALOG_BYTES_MAX} bytes: remove aliases, tables or \
@@ -366,7 +366,7 @@ impl Refusal {
         of_session
             || matches!(self, Self::Locked { .. } | Self::AttemptOver | Self::TooManyPrepared)
             || matches!(self, Self::ComponentChanged | Self::Preempted | Self::WrongPath { .. })
-            || matches!(self, Self::Sealed | Self::CatalogChanged)
+            || matches!(self, Self::Sealed | Self::CatalogStale)
     }
 }
 

@@ -23,7 +23,7 @@ use aspen_core::state::{
 use aspen_core::view::{Alias, Components};
 use proptest::prelude::*;
 
-const OUTDATED: Outcome = Outcome::Refused(Refusal::CatalogChanged);
+const OUTDATED: Outcome = Outcome::Refused(Refusal::CatalogStale);
 const LIMIT: QuotaLimit = QuotaLimit { keys: Some(5), bytes: None };
 const RETENTION: Retention = Retention { ms: 7_000, bytes: 1 << 20 };
 

@@ -182,6 +182,8 @@ pub struct ReplicaStatus {
     pub profile: ProfileId,
     /// The version of the catalog that the replica has installed.
     pub catalog: CatalogVersion,
+    /// Number of milliseconds for which the replica, as leader, has tried to install a later one.
+    pub installing_ms: u64,
     /// The last entry that the replica acknowledged, if its log has since lost that entry. The
     /// replica cannot lead until it catches up.
     pub lost_up_to: Option<LogIndex>,

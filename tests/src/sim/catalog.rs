@@ -66,6 +66,11 @@ pub async fn interrupt_each_change(site: &Site<'_>, client: &Client) {
         let functions = client.functions().allowing(any_signatures());
         functions.upload(ALIAS, site.components[name].clone()).await.unwrap();
     }
+    // `probe` declares a table, which cannot be created during a reshard.
+    for name in ["echo", "probe"] {
+        let functions = client.functions().allowing(any_signatures());
+        functions.upload("bystander", site.components[name].clone()).await.unwrap();
+    }
     let mut changes = vec![
         Change::Upload,
         Change::Rollback,

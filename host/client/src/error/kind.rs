@@ -131,12 +131,9 @@ impl ErrorKind {
             Objection { .. } | UploadIncomplete | WrongLayout { .. } | Resharding | ReshardOver => {
                 Self::FailedPrecondition
             }
-            Locked { .. }
-            | AttemptOver
-            | ComponentChanged
-            | Preempted
-            | Sealed
-            | CatalogChanged => Self::Unavailable,
+            Locked { .. } | AttemptOver | ComponentChanged | Preempted | Sealed | CatalogStale => {
+                Self::Unavailable
+            }
             LeaseNotOwned { .. } | LeaseKeyDenied { .. } | AuthorRevoked => Self::PermissionDenied,
         }
     }

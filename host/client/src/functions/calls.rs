@@ -60,8 +60,8 @@ pub struct DryRunReply {
 
 impl Client {
     /// Calls a function on the shard that owns `key`. The component is given by alias, or pinned by
-    /// a hash such as `sha256:9f86d0...`. The function is held to the tag of `key`, unless it is
-    /// declared `cross_shard` or uses a global index.
+    /// a hash such as `sha256:9f86d0...`. The function can access only keys with the tag of `key`,
+    /// unless it is declared `cross_shard` or uses a global index.
     ///
     /// # Errors
     /// `FunctionError` or `FunctionFault` if the function fails, `NotFound` if it does not exist,

@@ -15,7 +15,8 @@
 //!
 //! `@table/memo/row/{acme}*` means the same, and `@table/memo/{ac*` covers the tags that start with
 //! `ac`. Guarantees that no key of another tag or table is covered. A global index orders the rows
-//! of all tags, so it is not covered. The key layout is that of `aspen_tables::layout`.
+//! of all tags, so only a pattern with all rows covers it: `@table/memo/*` or `@table/memo/row/*`.
+//! The key layout is that of `aspen_tables::layout`.
 
 use crate::key::{Pattern, split_table_key};
 

@@ -71,7 +71,7 @@ fn plan<S: State>(
     }
     let all_jobs = Job::all(state)?;
     if is_outdated(state, &all_jobs, checked)? {
-        return Err(Refusal::CatalogChanged.into());
+        return Err(Refusal::CatalogStale.into());
     }
 
     let mut planned = Planned::default();
@@ -223,7 +223,7 @@ fn new_component<S: State>(
     // Shards install versions in order. While they copy and compile this component, they could not
     // install the version that ends a job's pause of writes.
     if jobs.iter().any(|job| matches!(job.phase, JobPhase::Draining | JobPhase::Switching)) {
-        return Err(Refusal::CatalogChanged.into());
+        return Err(Refusal::CatalogStale.into());
     }
     Ok(Some(bytes))
 }

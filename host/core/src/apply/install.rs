@@ -94,7 +94,7 @@ pub fn install<S: State>(
     }
     let is_whole = header.needs_whole_catalog(context.shard);
     if update.after > installed || (is_whole && !update.missing_components(state)?.is_empty()) {
-        return Ok(Outcome::Refused(Refusal::CatalogChanged));
+        return Ok(Outcome::Refused(Refusal::CatalogStale));
     }
 
     install_settings(state, functions, context, update)?;

@@ -147,6 +147,7 @@ impl Installer {
         if installed(replica) >= latest {
             return Ok(());
         }
+        replica.note_installing(installed(replica));
         let update = Arc::new(fetch_update(node, installed(replica), latest).await?);
         if replica.reader.header().needs_whole_catalog(replica.id) {
             self.prepare_components(node, replica, &update).await?;

@@ -41,7 +41,7 @@ use crate::replica::Replica;
 use crate::replication::synced_leader;
 
 /// How long a change is checked again while the catalog keeps it from committing. This is longer
-/// than a job pauses writes, during which no component is added.
+/// than a job normally pauses writes, during which no component is added.
 const RECHECK_TIME: Duration = Duration::from_secs(30);
 
 /// The pause before such a check. It doubles up to the second bound.
@@ -136,7 +136,7 @@ impl Submission<'_> {
                 }
             };
             let outcome = self.propose(Command::ChangeCatalog(checked)).await?;
-            let is_outdated = Outcome::refusal_of(&outcome) == Some(Refusal::CatalogChanged);
+            let is_outdated = Outcome::refusal_of(&outcome) == Some(Refusal::CatalogStale);
             if !is_outdated || Instant::now() >= until {
                 return Ok(outcome);
             }

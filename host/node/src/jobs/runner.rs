@@ -3,7 +3,8 @@
 //! Each phase first waits until every shard has installed the catalog, then does its work, and then
 //! stores the next phase and descriptors in one entry. Guarantees that a job can be interrupted
 //! anywhere and continued by another node, that no row or alias changes before the job commits, and
-//! that each pause of writes is bounded. The design is in `docs/design/schema-changes.md`.
+//! that writes pause for a bounded time before it commits. After that, they resume once every shard
+//! has switched. The design is in `docs/design/schema-changes.md`.
 
 use std::time::Duration;
 

@@ -156,7 +156,7 @@ pub async fn serve(features: &Features, origin: Origin, body: Bytes) -> Bytes {
         return reject(&features.node, error);
     }
     let (slots, admitted) = batch.admit(requests).await;
-    batch.await_copy(&admitted).await;
+    batch.await_throttle(&admitted).await;
 
     // The work on a larger batch belongs to no single request's span.
     let span = if let [only] = &slots[..] { only.span.clone() } else { Span::none() };
@@ -244,7 +244,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Delays writes while a reshard or a learner cannot keep up. Lease renewals never wait.
-    async fn await_copy(&self, requests: &[Request]) {
+    async fn await_throttle(&self, requests: &[Request]) {
         if self.has_session
             && let Some(shard) = self.routed_shard()
             && let Some(replica) = self.features.node.replica(shard)
@@ -345,7 +345,7 @@ impl<'a> Batch<'a> {
             })?;
         }
 
-        follow(node, sender, first, self.time).await;
+        await_client_time(node, sender, first, self.time).await;
         // While the guard exists, the scheduler counts this principal as competing for the shard.
         let shard = requests.iter().find_map(competing_shard);
         let _active = shard.map(|shard| features.runner.scheduler.track(sender.owner(), shard));
@@ -532,7 +532,12 @@ fn record_denial(features: &Features, origin: Origin, error: &ErrorReply) {
 }
 
 /// Waits for the target shard's clock to reach the latest timestamp the client has seen.
-async fn follow(node: &LocalNode, sender: &Sender<'_>, request: &Request, time: Timestamp) {
+async fn await_client_time(
+    node: &LocalNode,
+    sender: &Sender<'_>,
+    request: &Request,
+    time: Timestamp,
+) {
     if !appends_entries(request) {
         return;
     }

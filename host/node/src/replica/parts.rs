@@ -2,7 +2,7 @@
 //!
 //! Out of scope: replica operations, which the other files in this module implement.
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{CatalogVersion, ShardId};
 use aspen_core::sync::Mutex;
 use aspen_store::{Raft, ShardLog, Snapshot, SnapshotReceiver, StateReader, TypeConfig};
 use openraft::raft::linearizable_read::Linearizer;
@@ -51,6 +51,8 @@ pub struct Replica {
     pub(super) clock: ShardClock,
     /// A warning about a digest mismatch that cannot be attributed to this replica with certainty.
     pub(super) warning: Mutex<Option<String>>,
+    /// The installed version of the catalog, and since when this replica has tried to replace it.
+    pub(super) installing: Mutex<Option<(CatalogVersion, Instant)>>,
     /// The replica's apply rate.
     pub rate: Rate,
     /// The replica's open views.
@@ -104,6 +106,7 @@ impl Replica {
             batches: Batches::default(),
             clock,
             warning,
+            installing: Mutex::default(),
             rate,
             views,
             watchers,

@@ -3,7 +3,7 @@
 //! Guarantees an immediate status, even for a replica that has failed.
 //! Out of scope: divergence detection (`digest_check.rs`).
 
-use aspen_core::ids::{LogIndex, NodeId};
+use aspen_core::ids::{CatalogVersion, LogIndex, NodeId};
 use aspen_core::two_phase::Decision;
 use aspen_protocol::ReplicaStatus;
 use aspen_store::Divergence;
@@ -29,6 +29,11 @@ impl Replica {
         let replaced = state.snapshot.filter(|snapshot| self.log.last() < Some(*snapshot));
         let purged = self.log.purged().max(replaced);
         let failed = metrics.running_state.as_ref().err().map(|fatal| fatal.to_string());
+        let catalog = state.header.installed_catalog(self.id);
+        let installing_ms = match *self.installing.lock() {
+            Some((outdated, since)) if outdated == catalog => since.elapsed().as_millis() as u64,
+            _ => 0,
+        };
         ReplicaStatus {
             shard: self.id,
             term: metrics.current_term,
@@ -47,9 +52,18 @@ impl Replica {
             rate: self.rate.per_second(Instant::now(), self.reader.applied_entries()),
             receiving: self.incoming.progress.get(),
             profile: state.header.profile,
-            catalog: state.header.installed_catalog(self.id),
+            catalog,
+            installing_ms,
             lost_up_to: self.log.acknowledged().map(|log_id| LogIndex::new(log_id.index)),
             time_ahead_ms: self.clock.ahead_ms(state.header.clock),
+        }
+    }
+
+    /// Records an attempt to replace the installed version of the catalog.
+    pub fn note_installing(&self, outdated: CatalogVersion) {
+        let mut installing = self.installing.lock();
+        if installing.is_none_or(|(version, _)| version != outdated) {
+            *installing = Some((outdated, Instant::now()));
         }
     }
 

@@ -31,6 +31,10 @@ const SYSTEM_LAG_MAX: u64 = 200;
 /// seconds.
 const AHEAD_MS_MAX: u64 = 60_000;
 
+/// Maximum time that a shard takes to install a version of the catalog, in milliseconds. This is
+/// the time limit for compiling a component of ordinary size.
+const INSTALL_MS_MAX: u64 = 60_000;
+
 /// Maximum consumer lag in milliseconds. This is one twelfth of the default change log retention.
 const CONSUMER_LAG_MS_MAX: u64 = 300_000;
 
@@ -315,7 +319,10 @@ fn catalog_lag(diagnosis: &Diagnosis<'_>) -> Vec<String> {
 
     let mut lagging = vec![];
     for shard in (0..groups).map(ShardId::new) {
-        if diagnosis.best(shard).is_some_and(|(_, replica)| replica.catalog < first.catalog) {
+        if let Some((_, replica)) = diagnosis.best(shard)
+            && replica.catalog < first.catalog
+            && replica.installing_ms > INSTALL_MS_MAX
+        {
             lagging.push(shard);
         }
     }
@@ -385,7 +392,7 @@ fn consumer(diagnosis: &Diagnosis<'_>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use aspen_client::Timestamp;
-    use aspen_core::ids::LogIndex;
+    use aspen_core::ids::{CatalogVersion, LogIndex};
     use aspen_core::placement::Placement;
     use aspen_protocol::{ClusterInfo, NodeStatus};
 
@@ -512,6 +519,19 @@ mod tests {
         let behind = ConsumerProgress::Behind(Timestamp::new(0));
         assert_eq!(consumer(behind, CONSUMER_LAG_MS_MAX), "");
         starts(consumer(behind, CONSUMER_LAG_MS_MAX + 1), "consumer: consumer mail is behind");
+    }
+
+    #[test]
+    fn lagging_catalog_is_reported_once_an_installation_takes_long() {
+        let problems = |installing_ms| {
+            let info = info(3, 2);
+            let mut nodes = [1, 2, 3].map(|id| node(id, 2, Some(1), None));
+            nodes[0].shards[0].catalog = CatalogVersion::new(7);
+            nodes[0].shards[1].installing_ms = installing_ms;
+            Diagnosis::new(&info, nodes.iter().collect()).problems().join("\n")
+        };
+        assert_eq!(problems(INSTALL_MS_MAX), "");
+        assert!(problems(INSTALL_MS_MAX + 1).contains("is not yet installed on s1"));
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod building;
 mod changes;
 mod compile_bombs;
 mod conformance;
+mod deployments;
 mod documents;
 mod examples;
 mod fidelity;
