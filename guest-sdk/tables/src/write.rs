@@ -24,6 +24,8 @@ pub struct Total {
 /// A change to one key of an index.
 enum Edit<'a> {
     Remove,
+    /// Removes an entry of a global unique index, unless it belongs to another row.
+    RemoveOwn,
     Add,
     AddUnique(&'a Index, &'a Row<'a>),
     /// An amount to add. Once the key has been read, its new value.
@@ -102,7 +104,9 @@ pub(crate) fn write_row<'a, S: Store>(
     }
     for (key, edit) in edits.iter().chain(&merged) {
         match edit {
-            Edit::Remove => store.write(key, None)?,
+            // A forced write can give a row the value of a row that has another tag and owner.
+            Edit::RemoveOwn if store.get(key)?.is_some_and(|it| it != pointer) => {}
+            Edit::Remove | Edit::RemoveOwn => store.write(key, None)?,
             Edit::Add | Edit::AddUnique(..) => store.write(key, Some(pointer))?,
             Edit::Adjust(total) => store.write(key, total.encode().as_deref())?,
         }
@@ -140,7 +144,8 @@ fn add_edits<'a, S: Store>(
         }
     } else if old != new {
         let unique = after.filter(|_| index.kind == IndexKind::Unique);
-        edits.extend(old.map(|key| (key, Edit::Remove)));
+        let is_shared = index.global && index.kind == IndexKind::Unique;
+        edits.extend(old.map(|key| (key, if is_shared { Edit::RemoveOwn } else { Edit::Remove })));
         edits.extend(
             new.map(|key| (key, unique.map_or(Edit::Add, |it| Edit::AddUnique(index, it)))),
         );

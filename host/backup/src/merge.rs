@@ -18,8 +18,8 @@ use aspen_core::change::Image;
 use aspen_core::entry::RestoredPart;
 use aspen_core::ids::{LeaseId, Name, Owner, Revision, ShardId, Timestamp};
 use aspen_core::key::{Key, is_internal};
-use aspen_core::placement::ShardRouter;
-use aspen_core::state::{CatalogItem, LeaseImage};
+use aspen_core::placement::{ShardRouter, descriptor_key, is_descriptor_key, table_name};
+use aspen_core::state::{Catalog, CatalogItem, LeaseImage};
 use aspen_core::view::{Alias, Record};
 
 use super::changes::{BY_KEY, SavedChange, SavedSet};
@@ -91,6 +91,9 @@ pub struct Read {
     pub hash: RecordsHash,
     /// The aliases of the catalog.
     pub aliases: BTreeMap<Name, Alias>,
+    /// The descriptors that belong to other shards than the new ones. The catalog would not replace
+    /// that of a dropped table.
+    pub outdated_descriptors: Vec<Key>,
 }
 
 /// The starting values for a restored cluster's revision and lease counters.
@@ -291,6 +294,9 @@ impl Reader {
         let mut lease =
             (record.lease != LeaseId::NONE).then(|| self.lease(from, &key, record.lease));
         if !self.is_same {
+            if is_descriptor_key(key.as_bytes()) && !is_first_descriptor(&key) {
+                self.read.outdated_descriptors.push(key.clone());
+            }
             (record.create_revision, record.mod_revision) =
                 (self.floors.revision, self.floors.revision);
             if let Some(lease) = &mut lease {
@@ -394,4 +400,10 @@ fn image(lease: &LeaseEntry) -> LeaseImage {
         owner,
         anchor: None,
     }
+}
+
+/// Returns true for shard 0's copy of a descriptor, which every layout has.
+fn is_first_descriptor(key: &Key) -> bool {
+    let name = table_name(key.as_bytes());
+    name.is_some_and(|name| descriptor_key(name, Catalog::SHARD).is_ok_and(|first| first == *key))
 }

@@ -1,16 +1,18 @@
 //! [`RebuiltCatalog`]: the catalog after quorum-loss recovery, if shard 0 is lost or outdated.
 //!
 //! Every shard has installed the aliases, quotas, settings and descriptors, so the most recent copy
-//! replaces the records of shard 0. Only shard 0 has the jobs. A table keeps the descriptor that
-//! belongs to its job, and a table whose job is lost gets one that cleans it up.
+//! replaces the records of shard 0. Only shard 0 has the jobs. A job continues unless its tables
+//! have changed since its record was written. A table whose job is lost gets one that cleans it up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_client::tables::{Descriptor, TableState};
 use aspen_core::ids::{Caller, CatalogVersion, Owner, ShardId, Timestamp};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::{TABLE_PREFIX, descriptor_key, table_name};
-use aspen_core::state::{Catalog, CatalogItem, Header, Job, JobPhase, JobSpec, JobTask, Resident};
+use aspen_core::state::{
+    Catalog, CatalogItem, Header, Job, JobFailure, JobPhase, JobSpec, JobTask, Resident,
+};
 use aspen_core::view::{Alias, HostError, View};
 
 /// The records that replace those of the catalog on shard 0.
@@ -20,9 +22,8 @@ pub struct RebuiltCatalog {
     /// Everything but the tables.
     items: Vec<CatalogItem>,
     tables: BTreeMap<String, Descriptor>,
-    /// The tables that belong to a running job of shard 0, each with its descriptor there, if any.
-    in_jobs: BTreeMap<String, Option<Value>>,
-    last_job: u64,
+    /// The jobs of shard 0, oldest first.
+    jobs: Vec<Job>,
 }
 
 impl RebuiltCatalog {
@@ -47,31 +48,46 @@ impl RebuiltCatalog {
             time: header.clock,
             items,
             tables: installed_tables(view, shard)?,
-            in_jobs: BTreeMap::new(),
-            last_job: 0,
+            jobs: vec![],
         })
     }
 
     /// Takes over what the surviving state of shard 0 knows about jobs.
     pub fn add_jobs(&mut self, view: &dyn View) -> Result<(), HostError> {
+        let outdated = installed_tables(view, Catalog::SHARD)?;
         for job in Job::all(view)? {
-            self.last_job = job.id;
-            for name in job.spec.tables.iter().filter(|_| job.is_running()) {
-                self.in_jobs.insert(name.clone(), Catalog::table(view, name)?);
-            }
+            self.add_job(job, &outdated);
         }
         Ok(())
     }
 
-    /// Returns the records in key order. They all follow the other records of shard 0.
+    /// Adds a job, whose record belongs to the descriptors `outdated`.
+    fn add_job(&mut self, mut job: Job, outdated: &BTreeMap<String, Descriptor>) {
+        // If it continued, the job could undo a finished migration or drop a recreated table.
+        let has_changed = |name: &String| self.tables.get(name) != outdated.get(name);
+        if job.is_running() && job.spec.tables.iter().any(has_changed) {
+            let reason = "quorum-loss recovery lost the job's progress, so rows on s0 may have an \
+                          older schema; run `aspen table check` on its tables";
+            job.failure = Some(JobFailure::Rejected(reason.into()));
+            job.phase = JobPhase::Finished;
+            job.pending = None;
+        }
+        self.jobs.push(job);
+    }
+
+    /// Returns the records of the jobs and the catalog, in key order. They all follow the other
+    /// records of shard 0.
     pub fn into_records(self) -> BTreeMap<Key, Value> {
-        let Self { version, time, mut items, tables, in_jobs, mut last_job } = self;
-        let mut records = BTreeMap::new();
+        let Self { version, time, mut items, tables, jobs } = self;
+        let mut records: BTreeMap<_, _> = jobs.iter().map(Job::to_record).collect();
+        let mut last_job = jobs.last().map_or(0, |job| job.id);
+        let running = jobs.iter().filter(|job| job.is_running());
+        let in_jobs: BTreeSet<_> = running.flat_map(|job| &job.spec.tables).collect();
         for (name, mut table) in tables {
-            if in_jobs.contains_key(&name) || table.state == TableState::Dropped {
+            if table.state == TableState::Dropped {
                 continue;
             }
-            if table.state != TableState::Ready {
+            if table.state != TableState::Ready && !in_jobs.contains(&name) {
                 last_job += 1;
                 let spec = JobSpec { task: JobTask::CleanUp, tables: vec![name.clone()] };
                 let job = Job::new(last_job, spec, Owner::ADMIN, Caller::LOCAL, time);
@@ -81,9 +97,6 @@ impl RebuiltCatalog {
                 }
             }
             items.extend(Value::new(table.encode()).map(|value| CatalogItem::Table(name, value)));
-        }
-        for (name, descriptor) in in_jobs {
-            items.extend(descriptor.map(|descriptor| CatalogItem::Table(name, descriptor)));
         }
 
         for item in items {
@@ -125,4 +138,42 @@ fn installed_tables(
         }
     }
     Ok(tables)
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_client::tables::Schema;
+
+    use super::*;
+
+    fn table(revision: u64, state: TableState) -> BTreeMap<String, Descriptor> {
+        let schema = r#"{"name": "t", "version": 1, "key": ["id"], "indexes": [],
+            "fields": [{"name": "id", "type": "string"}]}"#;
+        let plan = aspen_tables::evolve::plan(None, &Schema::parse(schema.as_bytes()).unwrap());
+        let table = Descriptor { revision, state, ..plan.unwrap().target.unwrap() };
+        BTreeMap::from([("t".into(), table)])
+    }
+
+    /// Recovers a job that is dropping the table, and returns whether it continues.
+    fn drop_continues(newest: BTreeMap<String, Descriptor>) -> bool {
+        let (version, time) = (CatalogVersion::new(9), Timestamp::default());
+        let expected = CatalogItem::Table("t".into(), Value::new(newest["t"].encode()).unwrap());
+        let mut catalog =
+            RebuiltCatalog { version, time, items: vec![], tables: newest, jobs: vec![] };
+        let spec = JobSpec { task: JobTask::DropTable, tables: vec!["t".into()] };
+        let job = Job::new(1, spec, Owner::ADMIN, Caller::LOCAL, time);
+        catalog.add_job(Job { phase: JobPhase::Cleaning, ..job }, &table(2, TableState::Dropping));
+
+        let continues = catalog.jobs[0].is_running();
+        let records = catalog.into_records();
+        let mut items = records.iter().filter_map(|(key, it)| CatalogItem::of_record(key, it));
+        assert_eq!(items.next(), Some(expected));
+        continues
+    }
+
+    #[test]
+    fn outdated_job_does_not_drop_a_table_that_was_created_again() {
+        assert!(drop_continues(table(2, TableState::Dropping)));
+        assert!(!drop_continues(table(4, TableState::Ready)));
+    }
 }

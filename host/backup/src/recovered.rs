@@ -46,7 +46,7 @@ pub fn save_recovered(
             let leases = Some(save_leases(files, shard.get(), resident.leases.visible(), time)?);
             let mut range = KeyRange::backed_up();
             if catalog.is_some() {
-                range.end = Some(KeyRange::internal(Kind::Catalog, &[]).start);
+                range.end = Some(KeyRange::internal(Kind::Job, &[]).start);
             }
             let mut copy = save_records(view, &range, files, shard.get(), &progress)?;
             if let Some(catalog) = catalog {

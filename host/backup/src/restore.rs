@@ -20,7 +20,7 @@ use aspen_core::view::Record;
 use aspen_node::ShardedRaftNode;
 use aspen_protocol::exact_time;
 use futures::future::join;
-use futures::stream::{StreamExt, TryStreamExt, unfold};
+use futures::stream::{StreamExt, TryStreamExt, iter, unfold};
 use snafu::{ResultExt, ensure};
 use tokio::sync::mpsc;
 
@@ -37,6 +37,9 @@ use super::restore_point::{RestorePoint, find};
 
 /// Maximum number of parts (batches of restored data) being proposed to the log concurrently.
 const CONCURRENT_PARTS: usize = 8;
+
+/// Number of outdated descriptors that are deleted at a time.
+const CONCURRENT_DELETES: usize = 64;
 
 /// Number of parts to read ahead. The single-threaded simulator reads all parts first.
 const PARTS_AHEAD: usize = if cfg!(madsim) { 1 << 20 } else { CONCURRENT_PARTS };
@@ -180,10 +183,17 @@ impl Restorable {
         let found = RecordsHash::of_cluster(&node.client().await?, None, drop).await?;
         ensure!(found == read.hash, DiffersSnafu);
 
-        activate_catalog(node, &components).await?;
+        // These writes precede the catalog, whose quotas may not fit another number of shards.
         let client = node.client().await?;
         let copies = client.tables().rebuild_copies().await;
         copies.context(WriteSnafu { what: "the replicated tables" })?;
+        let deletes = iter(read.outdated_descriptors.iter().map(Ok));
+        let deleted = deletes.try_for_each_concurrent(CONCURRENT_DELETES, async |key| {
+            client.forced().delete(key.clone()).await.map(drop)
+        });
+        deleted.await.context(WriteSnafu { what: "the schemas" })?;
+
+        activate_catalog(node, &components).await?;
         metadata::restore_policy(&client, &metadata.policy).await?;
         finish(node, is_paused, floors).await?;
         let differences =

@@ -499,6 +499,7 @@ fn scope_of_a_tag_maintains_a_global_index_but_cannot_scan_it() {
 
 /// One event in the history of a cluster with three shards.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "a test holds only a few steps")]
 enum Event {
     Change(Command),
     /// Ends the running job, with or without activating its component.

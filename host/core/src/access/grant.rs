@@ -6,7 +6,7 @@ use crate::access::permission::{Permission, RunMode, check_names};
 use crate::access::share::Tenant;
 use crate::access::table_scope::{KeyAccess, covers};
 use crate::ids::{ComponentRef, Name, Owner, Timestamp};
-use crate::key::{Key, KeyRange, Pattern, TABLE_PREFIX, is_internal};
+use crate::key::{Key, KeyRange, Pattern, TABLE_PREFIX, is_internal, split_table_key};
 
 /// The permissions of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +86,16 @@ impl Grant {
     }
 
     /// Fails unless the client may write a key.
+    ///
+    /// A direct write to a table bypasses its schema. A forged row could take the primary key or
+    /// the unique value of any other row, so this needs permission on the whole table.
     pub fn write(&self, key: &Key) -> Result<(), Permission> {
+        if let Some((prefix, _)) = split_table_key(key.as_bytes())
+            && let Ok(table) = str::from_utf8(&prefix[TABLE_PREFIX.len()..])
+            && table.bytes().all(|byte| byte.is_ascii_graphic())
+        {
+            return self.require(Permission::Write(Pattern::of_table(table)));
+        }
         self.require(Permission::Write(Pattern::of_key(key)))
     }
 

@@ -39,6 +39,11 @@ pub fn deployer_of(
     if deployer.is_none()
         && let Some(earlier) = target_of(before.as_deref(), deployment.component)
     {
+        // A tenant that deploys an administrator's component again must not narrow it for good.
+        let mut targets = before.iter().flat_map(|alias| alias.targets());
+        if targets.any(|it| it.component == deployment.component && it.deployer.is_none()) {
+            return Ok(None);
+        }
         return Ok(earlier.deployer.as_deref().cloned());
     }
 

@@ -17,7 +17,7 @@ use crate::function::Functions;
 use crate::ids::{CatalogVersion, ComponentHash, Fuel, Name, Owner};
 use crate::limits::{ALIAS_FUEL_MAX, COMPONENT_BYTES_MAX, QUOTAS_MAX};
 use crate::refusal::Refusal;
-use crate::state::{Catalog, CatalogItem, ItemName, Job, JobFailure, JobPhase, State};
+use crate::state::{Catalog, CatalogItem, ItemName, Job, JobFailure, State};
 use crate::view::{Alias, AliasTarget, HostError, View};
 
 /// Why a change has no effect.
@@ -222,7 +222,7 @@ fn new_component<S: State>(
     }
     // Shards install versions in order. While they copy and compile this component, they could not
     // install the version that ends a job's pause of writes.
-    if jobs.iter().any(|job| matches!(job.phase, JobPhase::Draining | JobPhase::Switching)) {
+    if jobs.iter().any(Job::pauses_writes) {
         return Err(Refusal::CatalogStale.into());
     }
     Ok(Some(bytes))

@@ -8,6 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::table_tag;
 use crate::key::Pattern;
 use crate::limits::{
     CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX,
@@ -139,6 +140,16 @@ impl fmt::Display for GuestFault {
             Self::ReadOnly => write!(f, "made a write, but is declared read-only"),
             Self::Timer => write!(f, "cannot set a timer or TTL"),
             Self::Trap => write!(f, "trapped"),
+            Self::OutOfScope { keys }
+                if let Some(table) = table_name(keys.begin())
+                    && let Some(tag) = table_tag(keys).map(String::from_utf8_lossy) =>
+            {
+                write!(
+                    f,
+                    "accessed table {table}, outside its key scope: if it may use the rows with \
+                     the tag {tag}, add {TABLE_PREFIX}{table}/{tag}* with `aspen auth scope`"
+                )
+            }
             Self::OutOfScope { keys } if let Some(table) = table_name(keys.begin()) => write!(
                 f,
                 "accessed table {table}, outside its key scope: add {TABLE_PREFIX}{table}/* with \

@@ -225,6 +225,11 @@ impl Job {
         self.phase < JobPhase::Switching && self.failure.is_none()
     }
 
+    /// True while writes to the job's tables may be paused.
+    pub fn pauses_writes(&self) -> bool {
+        matches!(self.phase, JobPhase::Draining | JobPhase::Switching)
+    }
+
     pub fn is_running(&self) -> bool {
         self.phase != JobPhase::Finished
     }

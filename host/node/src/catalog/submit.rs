@@ -126,6 +126,8 @@ impl Submission<'_> {
             _ => None,
         };
 
+        let adds_component =
+            component.as_ref().is_some_and(|it| !matches!(it.source, ComponentSource::Stored));
         let until = Instant::now() + RECHECK_TIME;
         let mut pause = RECHECK_PAUSE_MIN;
         loop {
@@ -135,14 +137,28 @@ impl Submission<'_> {
                     return Ok(self.conclude(Outcome::CatalogChanged { version, job }).await?);
                 }
             };
-            let outcome = self.propose(Command::ChangeCatalog(checked)).await?;
-            let is_outdated = Outcome::refusal_of(&outcome) == Some(Refusal::CatalogStale);
-            if !is_outdated || Instant::now() >= until {
-                return Ok(outcome);
+            // Apply would refuse a new component, after the log has replicated its bytes.
+            let pausing = if adds_component { self.pausing_job().await? } else { None };
+            if let Some(id) = pausing {
+                if Instant::now() >= until {
+                    return Err(Refusal::JobRunning { id }.into());
+                }
+            } else {
+                let outcome = self.propose(Command::ChangeCatalog(checked)).await?;
+                let is_outdated = Outcome::refusal_of(&outcome) == Some(Refusal::CatalogStale);
+                if !is_outdated || Instant::now() >= until {
+                    return Ok(outcome);
+                }
             }
             sleep(pause).await;
             pause = RECHECK_PAUSE_MAX.min(pause * 2);
         }
+    }
+
+    /// Returns the number of a job that is pausing writes.
+    async fn pausing_job(&self) -> Result<Option<u64>, CheckError> {
+        let jobs = self.replica.reader.fetch(|view, _| Job::all(view)).await?;
+        Ok(jobs.iter().find(|job| job.pauses_writes()).map(|job| job.id))
     }
 
     /// Validates a deployment's component, and compiles it on the replicas of shard 0.

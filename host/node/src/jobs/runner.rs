@@ -13,7 +13,7 @@ use aspen_client::{Client, Error, ErrorKind, ReadAt, Scan, ScanOptions};
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::{CallScope, Manifest};
-use aspen_core::ids::ComponentHash;
+use aspen_core::ids::{ComponentHash, ShardId};
 use aspen_core::key::{Key, KeyRange, Value, escape};
 use aspen_core::placement::descriptor_key;
 use aspen_core::refusal::{Refusal, Resource};
@@ -156,14 +156,15 @@ impl Runner<'_> {
     }
 
     async fn plan(&mut self) -> Result<(), Error> {
+        // Every shard must have the component before it runs a migration function. An unavailable
+        // shard also stops the job here, where it can be canceled and does not pause writes.
+        self.distribute().await?;
         let live = self.descriptors.iter().filter(|table| table.is_live());
         let next = match &self.job.spec.task {
             JobTask::DropTable => live.map(|table| table.entering(TableState::Dropping)).collect(),
             JobTask::DropIndex(index) => live.map(|table| table.without_index(index)).collect(),
             JobTask::CleanUp => vec![],
             JobTask::Deploy { .. } => {
-                // Every shard must have the component before it runs a migration function.
-                self.distribute().await?;
                 let targets = self.check().await?;
                 let mut copying = vec![];
                 for target in &targets {
@@ -285,21 +286,29 @@ impl Runner<'_> {
     /// marked the rows that changed.
     async fn check_copies(&self) -> Result<(), Error> {
         for table in self.descriptors.iter().filter(|table| table.target.is_some()) {
-            let shards: Vec<_> = self.client.router().all().collect();
-            let keys = shards.iter().map(|shard| descriptor_key(&table.name, *shard));
-            let keys = keys.collect::<Result<Vec<_>, _>>().map_err(rejection)?;
-            let copies = self.client.get_many(keys, ReadAt::Latest).await?.records;
-            let expected = table.encode();
-            for (shard, copy) in shards.into_iter().zip(copies) {
-                if copy.is_none_or(|copy| copy.value.as_bytes() != expected) {
-                    let name = &table.name;
-                    return Err(rejection(format!(
-                        "{shard} had a corrupt schema of {name}; deploy again"
-                    )));
-                }
+            if let Some(shard) = self.corrupt_copy(table).await? {
+                let name = &table.name;
+                return Err(rejection(format!(
+                    "{shard} had a corrupt schema of {name}; deploy again"
+                )));
             }
         }
         Ok(())
+    }
+
+    /// Returns a shard whose copy of an installed descriptor has been replaced by a forced write.
+    async fn corrupt_copy(&self, table: &Descriptor) -> Result<Option<ShardId>, Error> {
+        let shards: Vec<_> = self.client.router().all().collect();
+        let keys = shards.iter().map(|shard| descriptor_key(&table.name, *shard));
+        let keys = keys.collect::<Result<Vec<_>, _>>().map_err(rejection)?;
+        let copies = self.client.get_many(keys, ReadAt::Latest).await?.records;
+        let expected = table.encode();
+        for (shard, copy) in shards.into_iter().zip(copies) {
+            if copy.is_none_or(|copy| copy.value.as_bytes() != expected) {
+                return Ok(Some(shard));
+            }
+        }
+        Ok(None)
     }
 
     /// Copies the last changed rows while writes are paused, and commits the job.
@@ -358,6 +367,10 @@ impl Runner<'_> {
         self.distribute().await?;
         let mut next = vec![];
         for table in self.descriptors.clone() {
+            // The job cannot be canceled now. A new version of the catalog replaces the copy.
+            if self.corrupt_copy(&table).await?.is_some() {
+                return self.advance(JobPhase::Cleaning, vec![table]).await;
+            }
             next.push(table.entering(match table.state {
                 TableState::Cleaning => TableState::Ready,
                 TableState::Dropping => TableState::Dropped,

@@ -13,7 +13,8 @@ use aspen_tables::guest::Operation;
 use aspen_testbed::wait_for;
 use aspen_tests::guests;
 use aspen_tests::tables::{
-    INDEXES, ITEM, args, audit, component, key, release_jobs, schema, stall_jobs, stalled_job,
+    INDEXES, ITEM, args, audit, component, execute, key, release_jobs, row, schema, shop,
+    stall_jobs, stalled_job,
 };
 
 use crate::process::server::{aspen, run};
@@ -129,6 +130,39 @@ fn process_permission_on_a_tag_survives_a_migration() {
     check();
     node.does(&upload(&node, ITEM, &schema(2, &INDEXES)));
     check();
+}
+
+#[test]
+fn process_permission_on_a_tag_allows_functions_but_no_forged_rows() {
+    let node = start();
+    let permissions = "deploy:own call:own read:@table/item/{s1}* write:@table/item/{s1}*";
+    let tenant = Principal::add(&node, "dev", permissions);
+    tenant.does(&upload(&node, "own", &schema(1, &INDEXES)));
+    node.with_client(async |client| {
+        let write = async |id| {
+            let args = args(Operation::Upsert, row(id, "blue", Some(100 + id), 1));
+            client.call("own", "execute", shop(id), &args).await
+        };
+        write(1).await.unwrap();
+        let denied = write(2).await.unwrap_err().to_string();
+        assert!(denied.contains("@table/item/{s2}*"), "{denied}");
+    });
+    tenant.fails("put --force @table/item/row/{s1}forged x", "write:@table/item/*");
+    node.does("table check item");
+}
+
+#[test]
+fn process_rollback_restores_the_key_scope_that_a_pipeline_has_narrowed() {
+    let node = start();
+    let pipeline = Principal::add(&node, "ci", "deploy:item read:@table/item/schema/*");
+    let can_read = || {
+        let get = async |client: &Client| execute(client, 1, Operation::Get, key(1)).await.is_ok();
+        node.with_client(get)
+    };
+    pipeline.does(&upload(&node, ITEM, &schema(1, &INDEXES)));
+    assert!(!can_read());
+    node.does("function rollback item");
+    assert!(can_read());
 }
 
 #[test]

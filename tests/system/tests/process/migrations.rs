@@ -2,11 +2,12 @@
 
 use std::process::{Command, Stdio};
 
-use aspen_client::FirstRun;
 use aspen_client::tables::{Field, Schema, Type};
+use aspen_client::{FirstRun, QuotaLimit};
 use aspen_tables::guest::Operation;
 use aspen_tests::tables::{
-    INDEXES, ITEM, args, audit, component, key, schema, stall_jobs, stalled_job,
+    INDEXES, ITEM, args, audit, component, execute, key, release_jobs, row, schema, stall_jobs,
+    stalled_job,
 };
 
 use crate::process::javascript::require_node;
@@ -47,13 +48,47 @@ fn process_migration_survives_its_client_a_crash_and_a_restore() {
     node.does(&format!("backup {backup} --rate max"));
     assert_eq!(json(&node, "table cancel 2")["state"], "canceled");
 
-    // The shards that stall the job do not exist in this cluster.
     let restored = Node::restore(&format!("{backup} --shards 1"));
+    restored.with_client(release_jobs);
     assert_eq!(json(&restored, "table jobs 2")["state"], "succeeded");
     assert_eq!(json(&restored, "function describe item")["tables"][0]["version"], 2);
     assert_eq!(restored.does("table scan item --index revenue"), r#"{"count":16,"sum":4800}"#);
     assert!(restored.does("table check item").starts_with("16 rows"));
     assert_eq!(json(&restored, "function list")["name"], "item");
+}
+
+#[test]
+fn process_restore_to_more_shards_copies_a_replicated_table_despite_its_quota() {
+    let node = Node::start(1);
+    node.does(&upload(&node, &Schema { replicated: true, ..schema(1, &[]) }));
+    let file = write(&node, "rows.csv", "shop,id,color,code,price\ns1,1,red,1,300");
+    node.does(&format!("table import item {file}"));
+    node.with_client(async |client| {
+        let limit = QuotaLimit { keys: Some(0), bytes: None };
+        client.admin().set_quota(&"@table/item/*".parse().unwrap(), Some(limit)).await.unwrap();
+    });
+    let backup = node.file("backup");
+    node.does(&format!("backup {backup} --rate max"));
+    let restored = Node::restore(&format!("{backup} --shards 4"));
+    assert_eq!(restored.with_client(audit).unwrap().len(), 1);
+}
+
+#[test]
+fn process_dropped_table_stays_dropped_through_restores_to_other_shard_counts() {
+    let restore = |node: &Node, shards: u16| {
+        let backup = node.file("backup");
+        node.does(&format!("backup {backup} --rate max"));
+        Node::restore(&format!("{backup} --shards {shards}"))
+    };
+    let shrunk = restore(&start(), 1);
+    shrunk.does("table drop item --yes");
+    let grown = restore(&shrunk, 3);
+    grown.with_client(async |client| {
+        for id in 0..8 {
+            let written = execute(client, id, Operation::Upsert, row(id, "red", None, 1)).await;
+            assert!(written.is_err(), "row {id} was written to a dropped table");
+        }
+    });
 }
 
 #[test]

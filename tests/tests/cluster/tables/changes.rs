@@ -3,10 +3,11 @@
 use std::cell::Cell;
 use std::fmt::Debug;
 
-use aspen_client::tables::{Allow, Descriptor, ImportMode, Query, Schema, Type};
+use aspen_client::tables::{Allow, Descriptor, ImportMode, Job, JobPhase, Query, Schema, Type};
 use aspen_client::{Client, ComponentHash, ErrorKind, ReadAt};
+use aspen_core::ids::ShardId;
 use aspen_core::limits::COMPONENT_BYTES_MAX;
-use aspen_core::placement::is_descriptor_key;
+use aspen_core::placement::{descriptor_key, is_descriptor_key};
 use aspen_node::Timing;
 use aspen_tables::component::append_schemas;
 use aspen_tables::guest::Operation::{Delete, Get, Scan, Upsert};
@@ -15,7 +16,7 @@ use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::{self, padded};
 use aspen_tests::tables::{
     INDEXES, ITEM, args, audit, component, execute, key, release_jobs, row, scan, schema, shop,
-    stalled_job,
+    stall_jobs, stalled_job,
 };
 use futures::future::{join, join_all, try_join_all};
 
@@ -138,6 +139,7 @@ async fn footprint(client: &Client) -> impl PartialEq + Debug + use<> {
 
 /// Starts a stalled deployment, and abandons it as a killed client would. Returns its job.
 async fn abandon(client: &Client, schema: &Schema) -> u64 {
+    stall_jobs(client).await;
     tokio::select! {
         result = upload(client, schema) => panic!("{result:?}"),
         job = stalled_job(client) => job,
@@ -185,6 +187,35 @@ async fn canceled_migration_leaves_no_trace() {
     client.tables().cancel(job).await.unwrap();
     assert_fails(client.tables().wait(job).await, ErrorKind::FailedPrecondition, "was canceled");
     assert_eq!(footprint(&client).await, before);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn job_that_cannot_be_canceled_replaces_a_corrupt_descriptor() {
+    let (cluster, client) = start(&INDEXES, 2_000).await;
+    let key = descriptor_key(ITEM, ShardId::new(1)).unwrap();
+    let corrupt = async {
+        let is_cleaning =
+            |jobs: Vec<Job>| jobs[1..].iter().any(|it| it.phase >= JobPhase::Cleaning);
+        while !is_cleaning(client.tables().jobs().await.unwrap()) {}
+        client.forced().put(key, "junk").await.unwrap();
+    };
+    join(client.tables().drop_table(ITEM), corrupt).await.0.unwrap();
+    assert_eq!(stored(&client, "row/").await, []);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn forged_row_cannot_free_the_unique_value_of_another_tag() {
+    let (cluster, client) = start(&["by_code"], 0).await;
+    execute(&client, 1, Upsert, row(1, "red", Some(7), 1)).await.unwrap();
+    let forged = stored(&client, "row/").await.remove(0);
+    execute(&client, 1, Delete, key(1)).await.unwrap();
+    execute(&client, 2, Upsert, row(2, "red", Some(7), 1)).await.unwrap();
+
+    client.forced().put(forged.key, forged.record.value.as_bytes()).await.unwrap();
+    execute(&client, 1, Delete, key(1)).await.unwrap();
+    assert_eq!(audit(&client).await.unwrap().len(), 1);
     cluster.stop().await;
 }
 

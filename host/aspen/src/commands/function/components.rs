@@ -261,7 +261,11 @@ pub async fn rollback(client: &Client, options: &Rollback) -> Result<(), Failure
     let now = alias.current().component;
     let mut before = history.iter().rev().map(|target| target.component);
     let wanted = to.as_deref().map(|to| to.strip_prefix("sha256:").unwrap_or(to));
+    // A tenant may have deployed an administrator's component again, with a narrower key scope.
+    let is_narrowed = matches!(&history[..], [.., previous, current]
+        if previous.component == now && previous.deployer.is_none() && current.deployer.is_some());
     let found = match wanted {
+        None if is_narrowed => Some(now),
         None => before.find(|component| *component != now),
         Some(start) => before.find(|component| names::has_prefix(*component, start)),
     };
