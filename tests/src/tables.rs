@@ -3,11 +3,11 @@
 //! The audit derives index entries from the documented layout. It shares only the encodings of
 //! values with the code that maintains and checks indexes.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use aspen_client::{Client, Error, Item, KeyRange, QuotaLimit, ReadAt, ScanOptions, Val};
-use aspen_core::key::Pattern;
-use aspen_core::placement::copy_tag;
+use aspen_client::{Client, Error, Item, KeyRange, ReadAt, ScanOptions, TransactionBuilder, Val};
+use aspen_core::placement::{copy_tag, descriptor_key};
 use aspen_tables::component::append_schemas;
 use aspen_tables::descriptor::{Descriptor, IndexDescriptor, TableState};
 use aspen_tables::guest::Operation;
@@ -15,6 +15,7 @@ use aspen_tables::schema::{IndexKind, Schema};
 use aspen_tables::tuple;
 use aspen_tables::value::Value;
 use bytes::Bytes;
+use futures::future::{join, join_all};
 use serde_json::json;
 
 /// The name of the table, and the alias of its component.
@@ -118,27 +119,32 @@ pub async fn execute(
     Ok(output(client.call(ITEM, "execute", shop(id), &args(operation, input)).await?.value))
 }
 
-/// Keeps a migration from copying the rows of one tag, which is not on the first shard, by a quota
-/// on their shadows.
-pub async fn stall_jobs(client: &Client) {
-    let limit = QuotaLimit { keys: Some(0), bytes: None };
-    client.admin().set_quota(&stalled_shadows(client), Some(limit)).await.unwrap();
-}
-
-/// Undoes [`stall_jobs`].
+/// Undoes [`stalled_job`].
 pub async fn release_jobs(client: &Client) {
-    for quota in client.admin().quotas().await.unwrap() {
-        client.admin().set_quota(&quota.prefix, None).await.unwrap();
-    }
+    store_copies(client, &client.tables().describe(ITEM).await.unwrap()).await;
 }
 
-fn stalled_shadows(client: &Client) -> Pattern {
-    let tag = (0..8).map(shop).find(|tag| client.router().shard(tag.as_bytes()).get() != 0);
-    format!("@table/item/new/{{{}}}*", tag.unwrap()).parse().unwrap()
-}
-
-/// Waits until a job is retrying an error, and returns its number.
+/// Keeps a job from copying rows on the shards other than the first, and returns its number once it
+/// is retrying. It writes descriptors with a later revision until then, because the job replaces
+/// them when it starts to copy. It must therefore be running before the job does.
 pub async fn stalled_job(client: &Client) -> u64 {
+    let descriptor = later_descriptor(client).await.encode();
+    let is_stalled = Cell::new(false);
+    let writers = client.router().all().skip(1).map(async |shard| {
+        let key = descriptor_key(ITEM, shard).unwrap();
+        while !is_stalled.get() {
+            client.forced().put(key.clone(), descriptor.clone()).await.unwrap();
+        }
+    });
+    let job = async {
+        let job = retrying_job(client).await;
+        is_stalled.set(true);
+        job
+    };
+    join(join_all(writers), job).await.1
+}
+
+async fn retrying_job(client: &Client) -> u64 {
     loop {
         let jobs = client.tables().jobs().await.unwrap();
         if let Some(job) = jobs.iter().find(|job| job.is_running() && job.error.is_some()) {
@@ -146,6 +152,17 @@ pub async fn stalled_job(client: &Client) -> u64 {
         }
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
+}
+
+async fn later_descriptor(client: &Client) -> Descriptor {
+    let table = client.tables().describe(ITEM).await.unwrap();
+    Descriptor { revision: table.revision + 1000, ..table }
+}
+
+async fn store_copies(client: &Client, table: &Descriptor) {
+    let keys = client.router().all().skip(1).map(|shard| descriptor_key(ITEM, shard).unwrap());
+    let all = keys.fold(TransactionBuilder::new(), |all, key| all.write(key, table.encode()));
+    client.forced().commit(all.build().unwrap()).await.unwrap();
 }
 
 /// Asserts that, in one snapshot, every index that any shard may read matches the rows. Returns the

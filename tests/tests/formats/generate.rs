@@ -78,6 +78,8 @@ pub async fn make(set: &Path) {
     aspen_node::open_sharded(path, SHARDS).await.unwrap().close().await;
     let store = Store::open(path, BASE, SNAPSHOT_INTERVAL).await;
     content::fill(set, &store).await;
+    // The shards copy the budgets in the background. Otherwise they would do so on each reopening.
+    tokio::time::sleep(QUIET).await;
     let said = reading::digests(&store);
     store.close().await;
     let stopped = archive::files(path);

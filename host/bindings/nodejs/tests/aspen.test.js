@@ -314,7 +314,7 @@ test('signatures are refreshed when an alias changes', async () => {
     aspen.FunctionError,
   );
   const other = await aspen.connect(TICKET);
-  await other.functions.upload('changing-js', component('echo'));
+  await other.functions.upload('changing-js', component('echo'), { allowBreaking: true });
   await other[Symbol.asyncDispose]();
   await rejected(client.query('changing-js', 'panic', [], { key: 'k' }), aspen.FunctionFault);
 });

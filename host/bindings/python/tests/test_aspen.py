@@ -386,7 +386,7 @@ class Functions(unittest.TestCase):
             errors.FunctionError, self.client.query, "changing", "balance", "eve", key="account/eve"
         )
         with aspen.connect(TICKET) as other:
-            other.functions.upload("changing", component("echo"))
+            other.functions.upload("changing", component("echo"), allow_breaking=True)
         self.assertRaises(errors.FunctionFault, self.client.query, "changing", "panic", key="k")
 
     def test_values_round_trip(self) -> None:

@@ -8,7 +8,8 @@
 //!
 //! A job is an internal record on shard 0, so it survives leader changes and is part of backups.
 //! Entering `switching` commits it; a job that copies no rows goes there from `planning`. Out of
-//! scope: changing the record (`apply/jobs.rs`) and doing the work (`docs/design/schema-changes.md`).
+//! scope: changing the record (`apply/jobs.rs`) and doing the work
+//! (`docs/design/schema-changes.md`).
 
 use std::fmt;
 

@@ -95,12 +95,12 @@ fn process_backup_restores_everything() {
 
     let backup = at("backup");
     let reported = node.ok(&["backup", path(&backup)]);
-    // The count includes the timer.
-    assert!(reported.starts_with("saved: 34 keys, "), "{reported}");
+    // The count includes the timer and the records of the catalog.
+    assert!(reported.starts_with("saved: 38 keys, "), "{reported}");
     let again = node.run(&["backup", path(&backup)]);
     assert!(again.0 == 1 && again.2.contains("is not empty"), "{again:?}");
     let checked = ok(directory.path(), &["backup", "check", path(&backup)]);
-    assert!(checked.starts_with("valid: 34 keys, "), "{checked}");
+    assert!(checked.starts_with("valid: 38 keys, "), "{checked}");
 
     // An independent reader of the format finds the same records.
     assert_eq!(read_by_python(&[path(&backup)]), records(&node.dir));
@@ -466,7 +466,8 @@ fn process_interrupted_backup_reports_what_it_keeps_and_when_it_starts_over() {
     node.does("cluster retention --time 0s");
     node.does("put late x");
     node.warns(&format!("backup {backup}"), "the backup started over");
-    assert!(node.does(&format!("backup check {backup}")).starts_with("valid: 101 keys"));
+    // The catalog has two records: its head and the retention.
+    assert!(node.does(&format!("backup check {backup}")).starts_with("valid: 103 keys"));
 }
 
 #[test]

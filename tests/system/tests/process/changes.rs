@@ -132,7 +132,8 @@ fn process_key_history_is_readable_until_compacted() {
     drops_history(&node);
 }
 
-/// Turns a shard's change log off and on at revision 4. Reads of discarded history are rejected.
+/// Turns a shard's change log off after revision 4, and on again. Each change of the retention
+/// takes a revision. Reads of discarded history are rejected.
 fn drops_history(node: &Node) {
     let horizon = || {
         let status = node.does("status --json").parse::<Json>().unwrap();
@@ -161,10 +162,10 @@ fn drops_history(node: &Node) {
         node.fails(
             line,
             11,
-            "changes up to r4 are no longer retained on shard s0, whose history begins at 2",
+            "changes up to r7 are no longer retained on shard s0, whose history begins at 2",
         );
     }
-    assert!(matches!(horizon(), (Some(4), Some(1..))), "{:?}", horizon());
+    assert!(matches!(horizon(), (Some(7), Some(1..))), "{:?}", horizon());
     assert!(node.does("status").contains("history is available since 20"));
     let json = node.ok(&["cluster", "retention", "--json"]);
     assert!(json.contains(r#""retention_bytes":1073741824,"retention_ms":7200000"#), "{json}");

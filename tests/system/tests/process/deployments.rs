@@ -1,7 +1,7 @@
 //! Deployments that are interrupted, and deployments by principals with few permissions.
 
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -14,9 +14,9 @@ use aspen_testbed::wait_for;
 use aspen_tests::guests;
 use aspen_tests::tables::{
     INDEXES, ITEM, args, audit, component, execute, key, release_jobs, row, schema, shop,
-    stall_jobs, stalled_job,
 };
 
+use crate::process::migrations::{STALLED_ROWS, start, start_stalled, start_with_rows};
 use crate::process::server::{aspen, run};
 use crate::process::tables::{json, write};
 use crate::process::txn::Node;
@@ -51,27 +51,11 @@ impl Principal {
     }
 }
 
-fn spawn(ticket: impl AsRef<Path>, line: &str) -> Child {
-    let mut command = aspen(ticket.as_ref());
-    command.args(line.split(' ')).stdout(Stdio::null()).stderr(Stdio::null());
-    command.spawn().unwrap()
-}
-
 /// Returns the command that uploads a component with this schema.
 fn upload(node: &Node, alias: &str, schema: &Schema) -> String {
     let bytes = component(schema);
     let file = write(node, &format!("{}.wasm", ComponentHash::of(&bytes)), bytes);
     format!("upload {file} --name {alias}")
-}
-
-/// Starts a node with 16 rows of version 1, which have the tags `s0` to `s7`.
-fn start() -> Node {
-    let node = Node::start(3);
-    node.does(&upload(&node, ITEM, &schema(1, &INDEXES)));
-    let rows: String = (0..16).map(|id| format!("s{},{id},red,{id},300\n", id % 8)).collect();
-    let file = write(&node, "rows.csv", format!("shop,id,color,code,price\n{rows}"));
-    node.does(&format!("table import item {file}"));
-    node
 }
 
 fn table_version(node: &Node) -> u32 {
@@ -84,12 +68,10 @@ fn current(node: &Node) -> ComponentHash {
 
 #[test]
 fn process_deployer_cannot_replace_the_component_of_a_running_migration() {
-    let node = start();
+    let node = start_with_rows(STALLED_ROWS);
     let deployer = Principal::add(&node, "ci", "deploy:item*");
-    node.with_client(stall_jobs);
     let next = schema(2, &INDEXES);
-    let mut migration = spawn(&node.dir, &upload(&node, ITEM, &next));
-    node.with_client(stalled_job);
+    let mut migration = start_stalled(&node, &node.dir, &upload(&node, ITEM, &next));
 
     // The job's component has no alias that the deployer could point elsewhere.
     assert_eq!(json(&node, "function list")["name"], ITEM);
@@ -101,7 +83,7 @@ fn process_deployer_cannot_replace_the_component_of_a_running_migration() {
     node.with_client(release_jobs);
     assert!(migration.wait().unwrap().success());
     assert_eq!(current(&node), ComponentHash::of(&component(&next)));
-    assert_eq!(node.with_client(audit).unwrap().len(), 16);
+    assert_eq!(node.with_client(audit).unwrap().len(), STALLED_ROWS as usize);
 }
 
 #[test]
@@ -167,12 +149,11 @@ fn process_rollback_restores_the_key_scope_that_a_pipeline_has_narrowed() {
 
 #[test]
 fn process_job_of_a_removed_principal_is_undone() {
-    let node = start();
+    let node = start_with_rows(STALLED_ROWS);
     let before = (current(&node), node.with_client(audit).unwrap());
     let tenant = Principal::add(&node, "dev", "deploy:item read:@table/item/* write:@table/item/*");
-    node.with_client(stall_jobs);
-    let mut migration = spawn(&tenant.ticket, &upload(&node, ITEM, &schema(2, &INDEXES)));
-    node.with_client(stalled_job);
+    let mut migration =
+        start_stalled(&node, &tenant.ticket, &upload(&node, ITEM, &schema(2, &INDEXES)));
     let holdings = json(&node, "auth holdings");
     let held = holdings.as_array().unwrap().iter().find(|row| row["principal"] == "dev");
     assert_eq!(held.unwrap()["jobs"], 1);
@@ -213,8 +194,8 @@ fn process_upload_completes_on_every_shard_after_its_client_is_killed() {
     let first = write(&node, "bank.wasm", guests::component("bank"));
     node.does(&format!("upload {first} --name item"));
     let bank = current(&node);
-    let mut upload =
-        spawn(&node.dir, &(upload(&node, ITEM, &schema(1, &[])) + " --allow-breaking"));
+    let line = upload(&node, ITEM, &schema(1, &[])) + " --allow-breaking";
+    let mut upload = aspen(&node.dir).args(line.split(' ')).stdout(Stdio::null()).spawn().unwrap();
     node.with_client(
         async |client| {
             while client.functions().describe(ITEM).await.unwrap().component == bank {}

@@ -159,9 +159,10 @@ fn process_dry_run_replays_past_calls() {
 
     let balance = "query bank balance ada --key account/ada";
     assert_eq!(node.does(balance), "2");
-    assert_eq!(node.does(&format!("{balance} --at r2")), "7", "before the transfer");
-    let json = node.does(&format!("{balance} --at r2 --json"));
-    assert!(json.contains(r#""revision":2"#) && json.contains(r#""value":"7""#), "{json}");
+    // Each upload has taken a revision of shard 0.
+    assert_eq!(node.does(&format!("{balance} --at r5")), "7", "before the transfer");
+    let json = node.does(&format!("{balance} --at r5 --json"));
+    assert!(json.contains(r#""revision":5"#) && json.contains(r#""value":"7""#), "{json}");
     node.fails(&format!("{balance} --at r99"), 2, "r99 is in the future");
 
     let try_with = |component: &str, more: &[&str]| {
@@ -185,7 +186,7 @@ fn process_dry_run_replays_past_calls() {
     );
     assert!(differs.contains("\nskipped 2 calls beyond --limit\n"), "{differs}");
     assert!(
-        differs.contains("first difference: transfer(\"ada\", \"ben\", 5) at r3 on s0"),
+        differs.contains("first difference: transfer(\"ada\", \"ben\", 5) at r6 on s0"),
         "{differs}"
     );
     assert!(differs.contains("read    account/ada: version 1"), "as it was then: {differs}");

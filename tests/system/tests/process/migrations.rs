@@ -1,13 +1,13 @@
 //! Migrations on the command line, and the copies that are made around them.
 
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
 use aspen_client::tables::{Field, Schema, Type};
 use aspen_client::{FirstRun, QuotaLimit};
 use aspen_tables::guest::Operation;
 use aspen_tests::tables::{
-    INDEXES, ITEM, args, audit, component, execute, key, release_jobs, row, schema, stall_jobs,
-    stalled_job,
+    INDEXES, ITEM, args, audit, component, execute, key, row, schema, stalled_job,
 };
 
 use crate::process::javascript::require_node;
@@ -20,11 +20,30 @@ fn upload(node: &Node, schema: &Schema) -> String {
     format!("upload {} --name item", write(node, "item.wasm", component(schema)))
 }
 
-/// Starts a node with 16 rows of version 1.
-fn start() -> Node {
+/// Enough rows that a job takes many steps, at any of which [`start_stalled`] can stop it.
+pub const STALLED_ROWS: u32 = 1_000;
+
+/// Starts a deployment with a ticket, and returns the client's process once its job is stalled.
+pub fn start_stalled(node: &Node, ticket: impl AsRef<Path>, line: &str) -> Child {
+    node.with_client(async |client| {
+        let mut command = aspen(ticket.as_ref());
+        command.args(line.split(' ')).stdout(Stdio::null()).stderr(Stdio::null());
+        let child = command.spawn().unwrap();
+        assert_eq!(stalled_job(client).await, 2);
+        child
+    })
+}
+
+/// Starts a node with 16 rows.
+pub fn start() -> Node {
+    start_with_rows(16)
+}
+
+/// Starts a node with rows of version 1, which have the tags `s0` to `s7`.
+pub fn start_with_rows(count: u32) -> Node {
     let node = Node::start(3);
     node.does(&upload(&node, &schema(1, &INDEXES)));
-    let rows: String = (0..16).map(|id| format!("s{},{id},red,{id},300\n", id % 8)).collect();
+    let rows: String = (0..count).map(|id| format!("s{},{id},red,{id},300\n", id % 8)).collect();
     let file = write(&node, "rows.csv", format!("shop,id,color,code,price\n{rows}"));
     node.does(&format!("table import item {file}"));
     node
@@ -32,11 +51,8 @@ fn start() -> Node {
 
 #[test]
 fn process_migration_survives_its_client_a_crash_and_a_restore() {
-    let node = start();
-    node.with_client(stall_jobs);
-    let line = upload(&node, &schema(2, &INDEXES));
-    let mut client = aspen(&node.dir).args(line.split(' ')).stdout(Stdio::null()).spawn().unwrap();
-    assert_eq!(node.with_client(stalled_job), 2);
+    let node = start_with_rows(STALLED_ROWS);
+    let mut client = start_stalled(&node, &node.dir, &upload(&node, &schema(2, &INDEXES)));
     client.kill().unwrap();
     client.wait().unwrap();
     let node = node.crash();
@@ -48,12 +64,12 @@ fn process_migration_survives_its_client_a_crash_and_a_restore() {
     node.does(&format!("backup {backup} --rate max"));
     assert_eq!(json(&node, "table cancel 2")["state"], "canceled");
 
+    // The shards that stall the job do not exist in this cluster.
     let restored = Node::restore(&format!("{backup} --shards 1"));
-    restored.with_client(release_jobs);
     assert_eq!(json(&restored, "table jobs 2")["state"], "succeeded");
     assert_eq!(json(&restored, "function describe item")["tables"][0]["version"], 2);
-    assert_eq!(restored.does("table scan item --index revenue"), r#"{"count":16,"sum":4800}"#);
-    assert!(restored.does("table check item").starts_with("16 rows"));
+    assert_eq!(restored.does("table scan item --index revenue"), r#"{"count":1000,"sum":300000}"#);
+    assert!(restored.does("table check item").starts_with("1000 rows"));
     assert_eq!(json(&restored, "function list")["name"], "item");
 }
 

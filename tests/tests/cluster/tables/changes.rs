@@ -16,7 +16,7 @@ use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::{self, padded};
 use aspen_tests::tables::{
     INDEXES, ITEM, args, audit, component, execute, key, release_jobs, row, scan, schema, shop,
-    stall_jobs, stalled_job,
+    stalled_job,
 };
 use futures::future::{join, join_all, try_join_all};
 
@@ -139,7 +139,6 @@ async fn footprint(client: &Client) -> impl PartialEq + Debug + use<> {
 
 /// Starts a stalled deployment, and abandons it as a killed client would. Returns its job.
 async fn abandon(client: &Client, schema: &Schema) -> u64 {
-    stall_jobs(client).await;
     tokio::select! {
         result = upload(client, schema) => panic!("{result:?}"),
         job = stalled_job(client) => job,
