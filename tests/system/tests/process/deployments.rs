@@ -75,7 +75,7 @@ fn process_deployer_cannot_replace_the_component_of_a_running_migration() {
 
     // The job's component has no alias that the deployer could point elsewhere.
     assert_eq!(json(&node, "function list")["name"], ITEM);
-    deployer.fails(&upload(&node, ITEM, &schema(2, &[])), "");
+    deployer.fails(&upload(&node, ITEM, &schema(2, &[])), "permission");
     let other = write(&node, "bank.wasm", guests::component("bank"));
     deployer.fails(&format!("upload {other} --name item --allow-breaking"), "job 2");
     deployer.fails("function remove item", "job 2");
