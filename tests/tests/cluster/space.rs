@@ -18,6 +18,10 @@ const LOG_BYTES: u64 = 8 * MIB;
 /// snapshot.
 const LATE_BYTES: u64 = 48 * MIB;
 
+/// The pause after every 10 MiB, which equals the interval between two log size checks. The node
+/// does not slow a writer down, so [`LATE_BYTES`] holds only up to a given rate.
+const WRITE_PAUSE: Duration = Duration::from_millis(250);
+
 async fn look(client: &Client, written: u64) -> DiskUse {
     let (_, disk) = client.admin().disk_usage().await.pop().unwrap();
     let disk = disk.unwrap();
@@ -42,6 +46,7 @@ async fn storage_space_is_reclaimed_after_deletes() {
         if n % 10 == 0 {
             let disk = look(&client, (n + 1) * MIB).await;
             assert!(disk.log <= disk.log_max + LATE_BYTES, "{disk:?}");
+            tokio::time::sleep(WRITE_PAUSE).await;
         }
     }
     for n in 0..20 {
