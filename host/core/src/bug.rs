@@ -299,10 +299,20 @@ pub enum Bug {
     WideGap,
     /// A leader does not slow the clients that outpace a learner.
     OutrunLearner,
+    /// A shard that joins a layout numbers its leases without regard to those that it has received.
+    ReuseLeaseIds,
+    /// A restarted node builds on file contents that a failed sync left only in the page cache.
+    TrustPageCache,
+    /// Quorum-loss recovery switches to a new layout although a target lacks its copies.
+    RecoverHalfReshard,
+    /// The space alarm does not count timers as growth.
+    UncountedTimers,
+    /// A shard outside the layout needs its quorum before one of its nodes can be removed.
+    PinEmptyShard,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 139] = [
+    pub const ALL: [Bug; 144] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -442,6 +452,11 @@ impl Bug {
         Bug::HoldExtendsLog,
         Bug::WideGap,
         Bug::OutrunLearner,
+        Bug::ReuseLeaseIds,
+        Bug::TrustPageCache,
+        Bug::RecoverHalfReshard,
+        Bug::UncountedTimers,
+        Bug::PinEmptyShard,
     ];
 
     /// Returns the name that the simulation's options use.
