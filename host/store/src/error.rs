@@ -199,6 +199,15 @@ pub fn is_disk_full(reason: &str) -> bool {
     .any(|words| reason.contains(words))
 }
 
+/// Returns true if a failure message indicates that a file operation failed for a reason other than
+/// a full disk. The operation may succeed later, unlike one that met corrupt or unsupported data.
+pub fn is_io_error(reason: &str) -> bool {
+    // The last three are SQLite's texts for SQLITE_IOERR, SQLITE_CANTOPEN and SQLITE_READONLY.
+    let signs =
+        ["(os error ", "disk I/O error", "unable to open database file", "readonly database"];
+    signs.iter().any(|words| reason.contains(words)) && !is_disk_full(reason)
+}
+
 /// Returns an error and its causes in one line.
 pub(crate) fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();

@@ -1,7 +1,8 @@
 //! File and directory operations that survive a power failure, and incremental write-back.
 //!
 //! Guarantees that a change, including its directory entry, is durable when a syncing function
-//! returns. [`remove`] and [`write_back`] do not sync. Out of scope: file contents.
+//! returns. [`remove`] and [`write_back`] do not sync. After a sync has failed, only [`rewrite`]
+//! makes the file durable. Out of scope: file contents.
 
 #![allow(unsafe_code, reason = "calls sync_file_range")]
 
@@ -11,9 +12,12 @@ pub mod sim_files;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
 use snafu::ResultExt;
 
 use crate::error::{FileSnafu, StoreError};
@@ -36,6 +40,9 @@ const WRITE_BACK_CHECK_INTERVAL: Duration = Duration::from_micros(500);
 /// either clean or was already charged when it was written.
 const WRITE_BACK_COST_BYTES: u64 = 32 << 10;
 
+/// The smallest size of a page in the operating system's cache.
+const CACHE_PAGE_BYTES: u64 = 4 << 10;
+
 /// The suffix of a database's checkpoint marker.
 pub const CHECKPOINT_SUFFIX: &str = "-checkpoint";
 
@@ -52,6 +59,59 @@ pub fn sync_if_present(path: &Path) -> Result<(), StoreError> {
     if path.exists() { sync(path) } else { Ok(()) }
 }
 
+/// Writes the contents of `file` again, in place, and syncs them. The caller must be the file's only
+/// writer. Holes remain holes, so this needs no disk space unless the file system copies on write.
+///
+/// When a sync fails, Linux marks the pages clean without having written them. They stay readable
+/// until they are evicted, and later syncs succeed and skip them (Rebello et al., "Can Applications
+/// Recover from fsync Failures?", ATC 2020). A failing disk cannot be relied on to record that this
+/// has happened, so every start rewrites the files that the last run was modifying.
+pub fn rewrite(file: &File) -> io::Result<()> {
+    let mut buffer = vec![0; WRITE_BACK_BYTES as usize];
+    let mut offset = 0;
+    while let Some(data) = next_data(file, offset)? {
+        let wanted = buffer.len().min((data.end - data.start) as usize);
+        match file.read_at(&mut buffer[..wanted], data.start) {
+            Ok(0) => break,
+            Ok(read) => {
+                file.write_all_at(&buffer[..read], data.start)?;
+                offset = data.start + read as u64;
+            }
+            // An unreadable page is not in the cache. If it is needed, its reader reports it.
+            Err(error) if error.raw_os_error() == Some(libc::EIO) => {
+                offset = data.start + CACHE_PAGE_BYTES;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    file.sync_data()
+}
+
+/// Like [`rewrite`], but ignores a missing file.
+pub fn rewrite_if_present(path: &Path) -> Result<(), StoreError> {
+    let rewritten = match File::options().read(true).write(true).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        opened => opened.and_then(|file| rewrite(&file)),
+    };
+    #[cfg(madsim)]
+    let rewritten = rewritten.and_then(|()| sim_files::rewritten(path));
+    rewritten.context(FileSnafu { what: "rewriting", path })
+}
+
+/// Returns the first range at or after `offset` that is not a hole.
+fn next_data(file: &File, offset: u64) -> io::Result<Option<Range<u64>>> {
+    match seek(file, SeekFrom::Data(offset)) {
+        Ok(start) => Ok(Some(start..seek(file, SeekFrom::Hole(start))?)),
+        Err(Errno::NXIO) => Ok(None),
+        // The file system does not report holes.
+        Err(Errno::INVAL | Errno::NOTSUP) => {
+            let length = file.metadata()?.len();
+            Ok((offset < length).then_some(offset..length))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// Durably renames a synced file to its final name.
 pub fn publish(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::rename(from, to).context(FileSnafu { what: "renaming", path: from })?;
@@ -63,6 +123,7 @@ pub fn publish(from: &Path, to: &Path) -> Result<(), StoreError> {
 /// Replaces the content of `path` atomically and durably, through a file with the suffix `.new`.
 pub fn replace(path: &Path, content: &[u8]) -> Result<(), StoreError> {
     let new = with_suffix(path, ".new");
+    remove(&new)?;
     fs::write(&new, content).context(FileSnafu { what: "writing", path: &new })?;
     sync(&new)?;
     publish(&new, path)
@@ -240,6 +301,26 @@ mod tests {
             write_back_with(0..8 << 20, &throttle, write).unwrap();
             assert_eq!((started, peak), (8 << 20, bound));
         }
+    }
+
+    #[test]
+    fn storage_rewrite_keeps_the_contents_and_the_holes() {
+        use std::os::unix::fs::MetadataExt;
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let data: Vec<u8> = (0..WRITE_BACK_BYTES + 5).map(|at| (at % 251) as u8).collect();
+        file.as_file().set_len(8 << 20).unwrap();
+        for offset in [0, 4 << 20] {
+            file.as_file().write_all_at(&data, offset).unwrap();
+        }
+        file.as_file().sync_all().unwrap();
+        let before = fs::read(file.path()).unwrap();
+        let blocks = file.as_file().metadata().unwrap().blocks();
+
+        rewrite_if_present(file.path()).unwrap();
+        assert!(fs::read(file.path()).unwrap() == before);
+        assert_eq!(file.as_file().metadata().unwrap().blocks(), blocks);
+        rewrite_if_present(&with_suffix(file.path(), "-missing")).unwrap();
     }
 
     #[test]

@@ -85,7 +85,7 @@ mod tests;
 
 pub use apply::{Raft, SnapshotBuilder, StateConfig, StateMachine};
 pub use buffer::Status;
-pub use error::{Identity, StoreError, is_disk_full};
+pub use error::{Identity, StoreError, is_disk_full, is_io_error};
 #[cfg(madsim)]
 pub use files::sim_files;
 pub use files::{directory_of, remove_directory};

@@ -55,7 +55,9 @@ impl DiskSpace {
     /// Makes this the capacity that is measured for everything under `directory`.
     #[cfg(madsim)]
     pub fn simulate(self, directory: &Path) {
-        SIMULATED.lock().push((directory.to_path_buf(), self));
+        let mut disks = SIMULATED.lock();
+        disks.retain(|(other, _)| other != directory);
+        disks.push((directory.to_path_buf(), self));
     }
 
     /// Returns true if writing `bytes` leaves space for the log and small flushes.

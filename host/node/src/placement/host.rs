@@ -4,9 +4,11 @@
 //! deleted only when its group no longer depends on it (see `reconcile.rs`).
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;
+use aspen_core::error_text::text_of;
 use aspen_core::ids::ShardId;
 use aspen_store::{LogId, StoreError};
 use tokio::time::sleep;
@@ -16,6 +18,14 @@ use crate::limits::{HOST_WAIT, LEADER_RETRY, PREPARE_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest, Members, parse_address};
 use crate::placement::recover::{LostState, WAITS_FOR_SNAPSHOT, recover};
 use crate::replication::{LocalNode, send_to_leader};
+
+/// The status message prefix for a replica that cannot be opened.
+const UNAVAILABLE: &str = "unavailable";
+
+/// The pause after a replica has failed to open. It doubles up to [`OPEN_RETRY_MAX`], because an
+/// attempt may read all of the replica's files.
+const OPEN_RETRY_MIN: Duration = Duration::from_secs(1);
+const OPEN_RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Opens the replica of `shard` if it is assigned to this node. Returns true if it is running.
 pub async fn open(node: &Arc<LocalNode>, shard: ShardId) -> bool {
@@ -30,8 +40,32 @@ pub async fn open(node: &Arc<LocalNode>, shard: ShardId) -> bool {
     match open_replica(node, shard).await {
         Ok(()) => node.replica(shard).is_some(),
         Err(error) => {
-            node.set_waiting(shard, &format!("unavailable: {error}"));
+            retry_opening(node, shard, &error);
             false
+        }
+    }
+}
+
+/// Reports why the replica of `shard` cannot be opened, and keeps trying in the background.
+pub fn retry_opening(node: &Arc<LocalNode>, shard: ShardId, error: &NodeError) {
+    node.set_waiting(shard, &format!("{UNAVAILABLE}: {}", text_of(error)));
+    node.tasks().spawn(keep_opening(Arc::downgrade(node), shard));
+}
+
+async fn keep_opening(node: Weak<LocalNode>, shard: ShardId) {
+    let mut pause = OPEN_RETRY_MIN;
+    loop {
+        sleep(pause).await;
+        pause = OPEN_RETRY_MAX.min(2 * pause);
+        let Some(node) = node.upgrade() else { return };
+        let _guard = node.changing(shard).lock().await;
+        if !node.waiting(shard).is_some_and(|reason| reason.starts_with(UNAVAILABLE)) {
+            // The replica has moved to another node.
+            return;
+        }
+        match open_replica(&node, shard).await {
+            Ok(()) => return tracing::warn!("{shard} has been opened"),
+            Err(error) => node.set_waiting(shard, &format!("{UNAVAILABLE}: {}", text_of(&error))),
         }
     }
 }

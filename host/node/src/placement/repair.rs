@@ -1,4 +1,4 @@
-//! Finds corruption in the background, and repairs the replicas that it has stopped.
+//! Finds corruption in the background, and repairs replicas after corruption or an I/O error.
 //!
 //! Guarantees that a repair is equivalent to restarting one replica: it keeps its log and its vote,
 //! and the node's other replicas keep serving. Out of scope: rebuilding the state, from the local
@@ -11,8 +11,8 @@ use aspen_core::ids::ShardId;
 use aspen_store::Scrub;
 use tokio::time::sleep;
 
-use crate::placement::host::open_replica;
-use crate::replica::failed;
+use crate::placement::host::{open_replica, retry_opening};
+use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, PeriodicWork};
 
 /// The time from startup to the first scrub, in which requests warm the caches.
@@ -21,51 +21,60 @@ const SCRUB_DELAY: Duration = Duration::from_secs(600);
 /// The pause after each step of a scrub. It limits the scrub to 4 MiB per second.
 const SCRUB_PAUSE: Duration = Duration::from_millis(62);
 
-/// The interval at which a node looks for replicas that corruption has stopped.
+/// The interval at which a node looks for replicas that have stopped.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause after a repair has failed, for example on a full disk. An attempt reads all of the
-/// replica's files.
-const REPAIR_RETRY: Duration = Duration::from_secs(60);
+/// The least time between two repairs of a replica after I/O errors. A disk that fails only some
+/// operations would otherwise cause an election every few seconds.
+const IO_REPAIR_SPACING: Duration = Duration::from_secs(10);
 
-/// Reopens corrupt replicas until the node is dropped.
+/// Reopens the replicas that corruption or an I/O error has stopped, until the node is dropped.
 pub async fn repair_replicas(node: Weak<LocalNode>) {
     let mut work = PeriodicWork::new(node, REPAIR_INTERVAL);
     while let Some(node) = work.next_pass().await {
         work.start(
             &node,
-            |replica| replica.reader.is_corrupt(),
+            |replica| needs_repair(&node, replica),
             |replica| repair(node.clone(), replica.id),
         );
     }
 }
 
+fn needs_repair(node: &LocalNode, replica: &Replica) -> bool {
+    // The replicas share the log, so its failure restarts the whole node.
+    replica.reader.is_corrupt() || (replica.has_io_error() && node.opener().log.failed().is_none())
+}
+
 async fn repair(node: Arc<LocalNode>, shard: ShardId) {
     // Let a running verification and the digest check see the failure.
     sleep(REPAIR_INTERVAL).await;
-    let mut guard = node.changing(shard).lock().await;
-    let Some(replica) = node.replica(shard).filter(|it| it.reader.is_corrupt()) else { return };
+    let guard = node.changing(shard).lock().await;
+    let Some(replica) = node.replica(shard) else { return };
+    if !needs_repair(&node, &replica) {
+        return;
+    }
+    let is_corrupt = replica.reader.is_corrupt();
     replica.close().await;
     // A new Raft instance assumes that everything in its log is durable.
     if replica.log.sync().await.is_err() {
         return;
     }
     node.set_replica(shard, None);
-    node.set_waiting(shard, "corrupt and is being repaired");
-    drop(replica);
-    while let Err(error) = open_replica(&node, shard).await {
-        tracing::error!("{shard} cannot be repaired: {error}");
-        node.set_waiting(shard, &format!("unavailable: {error}"));
-        drop(guard);
-        sleep(REPAIR_RETRY).await;
-        guard = node.changing(shard).lock().await;
-        if node.waiting(shard).is_none() {
-            // The replica has moved to another node.
-            return;
-        }
+    if is_corrupt {
+        node.set_waiting(shard, "corrupt and is being repaired");
+    } else {
+        node.set_waiting(shard, "being reopened after an I/O error");
     }
-    if node.replica(shard).is_some() {
+    drop(replica);
+
+    if let Err(error) = open_replica(&node, shard).await {
+        retry_opening(&node, shard, &error);
+    } else if node.replica(shard).is_some() {
         tracing::warn!("{shard} has been repaired");
+    }
+    drop(guard);
+    if !is_corrupt {
+        sleep(IO_REPAIR_SPACING).await;
     }
 }
 

@@ -6,7 +6,7 @@
 use aspen_core::ids::{CatalogVersion, LogIndex, NodeId};
 use aspen_core::two_phase::Decision;
 use aspen_protocol::ReplicaStatus;
-use aspen_store::Divergence;
+use aspen_store::{Divergence, is_io_error};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
@@ -56,6 +56,17 @@ impl Replica {
             installing_ms,
             lost_up_to: self.log.acknowledged().map(|log_id| LogIndex::new(log_id.index)),
             time_ahead_ms: self.clock.ahead_ms(state.header.clock),
+        }
+    }
+
+    /// Returns true if an I/O error has stopped the replica, in its state or while reading its log.
+    pub fn has_io_error(&self) -> bool {
+        if let Some(reason) = self.reader.failed() {
+            return is_io_error(&reason);
+        }
+        match &self.raft.metrics().borrow_watched().running_state {
+            Ok(()) => false,
+            Err(fatal) => is_io_error(&fatal.to_string()),
         }
     }
 

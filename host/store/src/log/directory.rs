@@ -12,11 +12,14 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::ops::Bound;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use redb::backends::FileBackend;
 use redb::{Builder, Database, DatabaseError, ReadOnlyDatabase, StorageBackend};
+
+use crate::files;
 
 pub const JOURNAL: &str = "journal";
 pub const NEXT_SEGMENT: &str = "next.tmp";
@@ -37,6 +40,10 @@ pub trait LogDirectory: Send + Sync + 'static {
 
     /// Opens an existing database for reading.
     fn view(&self, name: &str, with: &Builder) -> Result<ReadOnlyDatabase, DatabaseError>;
+
+    /// Writes an existing database to disk again, including any pages that a failed sync has left
+    /// only in the page cache. Does nothing if the database is open.
+    fn rewrite(&self, name: &str) -> io::Result<()>;
 
     /// Renames a file, which may be open.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
@@ -72,6 +79,21 @@ impl LogDirectory for LogFiles {
 
     fn view(&self, name: &str, with: &Builder) -> Result<ReadOnlyDatabase, DatabaseError> {
         with.open_read_only(self.0.join(name))
+    }
+
+    fn rewrite(&self, name: &str) -> io::Result<()> {
+        let file = File::options().read(true).write(true).open(self.0.join(name))?;
+        let lock = FileBackend::new(file.try_clone()?);
+        // The caller reports the conflict when it opens the database. Like redb, this continues on
+        // a file system that has no locks.
+        if let Ok(false) = lock.try_lock_range(Bound::Unbounded, Bound::Unbounded) {
+            return Ok(());
+        }
+        let rewritten = files::rewrite(&file);
+        // A child process that is being started may share the descriptor, and would keep the lock.
+        // If this fails, closing the file releases it.
+        let _ = lock.close();
+        rewritten
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

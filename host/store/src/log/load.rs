@@ -2,11 +2,13 @@
 //!
 //! Guarantees that every segment is present, the last two are intact and belong to this node, the
 //! journal has been replayed, and any interrupted segment rollover or purge has been completed.
+//! What is read from these files is on the disk, even if the last run ended with a failed sync.
 //! Out of scope: older segments, which are verified before their first read (`segment.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::codec::decode;
 use aspen_core::ids::ShardId;
 use redb::{ReadTransaction, ReadableTable};
@@ -35,6 +37,13 @@ pub fn load(
     // The previous run may have crashed between renaming a segment and syncing the directory.
     let names = directory.sync().and_then(|()| directory.names()).map_err(failed)?;
     let mut numbers: BTreeSet<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
+    // The last run was writing the last segment, and may have been sealing the one before it. The
+    // journal needs no rewrite, because its entries are committed again below.
+    if !is_injected(Bug::TrustPageCache) {
+        for number in numbers.iter().rev().take(2) {
+            directory.rewrite(&segment_name(*number)).map_err(failed)?;
+        }
+    }
     // Opening the last segment also locks the log against other processes.
     let last = numbers.pop_last().map(|last| open(directory, identity, last, true)).transpose()?;
     if names.iter().any(|name| name == NEXT_SEGMENT) {

@@ -19,6 +19,7 @@
 use std::fs;
 use std::path::Path;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::ShardId;
 use aspen_core::placement::ShardRouter;
 use snafu::{ResultExt, ensure};
@@ -151,8 +152,13 @@ fn open_or_quarantine(
     owner: &Owner,
     is_checked: bool,
 ) -> Result<Option<SqliteState>, StoreError> {
+    // The last run may have ended with a failed sync. The database needs no rewrite, because SQLite
+    // keeps the WAL until a checkpoint has succeeded, and the next one copies all of it again.
+    if !is_injected(Bug::TrustPageCache) {
+        files::rewrite_if_present(&files::with_suffix(&file.path, "-wal"))?;
+    }
     match SqliteState::open(file, is_checked) {
-        Ok(state) if state.owner == *owner => Ok(Some(state)),
+        Ok(state) if state.owner == *owner => state.ensure_reset().map(|()| Some(state)),
         Ok(state) => Err(foreign(&file.path, owner, &state.owner)),
         Err(error) if error.is_corruption() => {
             let path = file.path.display();

@@ -42,6 +42,8 @@ struct Output {
     file: File,
     hash: Checksum,
     unsynced: u64,
+    /// A later sync would succeed without writing the pages that the failed one covered.
+    has_failed_sync: bool,
 }
 
 impl SnapshotReceiver {
@@ -54,7 +56,7 @@ impl SnapshotReceiver {
             return Err(full).context(FileSnafu { what: "creating", path: &path });
         }
         let file = File::create(&path).context(FileSnafu { what: "creating", path: &path })?;
-        let output = Output { path: path.clone(), file, hash: Checksum::default(), unsynced: 0 };
+        let output = Output { path: path.clone(), file, hash: Checksum::default(), unsynced: 0, has_failed_sync: false };
         let output = Arc::new(Mutex::new(output));
         Ok(Self {
             path,
@@ -155,8 +157,13 @@ impl Output {
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
+        // The caller of the failed sync may have stopped waiting for its result.
+        let what = "an earlier sync has failed";
+        ensure!(!self.has_failed_sync, SnapshotCorruptSnafu { path: &self.path, what });
         self.unsynced = 0;
-        files::sync(&self.path)
+        let synced = files::sync(&self.path);
+        self.has_failed_sync = synced.is_err();
+        synced
     }
 }
 

@@ -160,6 +160,17 @@ impl SqliteState {
         Ok(state)
     }
 
+    /// Fails if a connection from before a failed checkpoint is still open. The caller tries again.
+    pub fn ensure_reset(&self) -> Result<(), StoreError> {
+        let path = &self.file.path;
+        let skips = checkpoint_marker::skips_frames(&self.db, path);
+        if skips.map_err(state_error("opening", path))? {
+            let busy = std::io::Error::from_raw_os_error(libc::EBUSY);
+            return Err(busy).context(FileSnafu { what: "opening", path });
+        }
+        Ok(())
+    }
+
     /// Switches to `file`, which must be a copy of this state.
     pub fn switch_to(&mut self, file: StateFile) -> Result<RemoveOldFile, StoreError> {
         let db = schema::open(&file.path).map_err(state_error("opening", &file.path))?;

@@ -32,6 +32,8 @@ pub struct Disk {
     pub budget: Option<u32>,
     powered: u32,
     pub syncs: u32,
+    /// Makes the next sync fail. As on Linux, its writes stay readable and are never retried.
+    fails_sync: bool,
 }
 
 #[derive(Debug)]
@@ -144,6 +146,13 @@ impl LogDirectory for Disks {
         with.open_read_only_with_backend(self.existing(name)?)
     }
 
+    fn rewrite(&self, name: &str) -> io::Result<()> {
+        self.existing(name)?.with(1, |disk| {
+            disk.unsynced.clear();
+            disk.durable = disk.view.clone();
+        })
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.change(from, Some((to.into(), self.existing(from)?.0)))
     }
@@ -226,11 +235,19 @@ impl redb::StorageBackend for Power {
     }
 
     fn sync_data(&self) -> Result<(), redb::BackendError> {
-        Ok(self.with(1, |disk| {
-            disk.unsynced.clear();
+        let has_failed = self.with(1, |disk| {
+            let has_failed = std::mem::take(&mut disk.fails_sync);
+            for change in std::mem::take(&mut disk.unsynced) {
+                match change {
+                    Change::Length(len) => resize(&mut disk.durable, len),
+                    Change::Bytes(..) if has_failed => {}
+                    Change::Bytes(at, bytes) => write(&mut disk.durable, at, &bytes),
+                }
+            }
             disk.syncs += 1;
-            disk.durable = disk.view.clone();
-        })?)
+            has_failed
+        })?;
+        if has_failed { Err(io::Error::from_raw_os_error(libc::EIO).into()) } else { Ok(()) }
     }
 }
 
@@ -326,6 +343,34 @@ fn storage_log_rejects_writes_on_a_full_disk_and_recovers_once_space_is_freed() 
         let kept = shard.try_get_log_entries(0..=index).await.unwrap();
         assert_eq!(kept.len() as u64, index);
         assert!(shard.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term) >= term);
+    });
+}
+
+/// Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020.
+#[test]
+fn storage_log_survives_a_reboot_after_resuming_from_a_failed_sync() {
+    run(async {
+        let disks = Disks::default();
+        let entries: Vec<_> = (1..=3).map(|index| entry(1, index, 300_000)).collect();
+        let log = disks.open();
+        let mut shard = log.shard(SHARD);
+        append(&mut shard, entries[..1].to_vec()).await.await.unwrap().unwrap();
+        disks.log.lock().fails_sync = true;
+        append(&mut shard, entries[1..2].to_vec()).await.await.unwrap().unwrap_err();
+        drop(shard);
+        log.close().await.unwrap_err();
+
+        // The node restarts, and finds the unacknowledged entry in the page cache.
+        let log = disks.open();
+        let mut shard = log.shard(SHARD);
+        assert_eq!(shard.last(), Some(log_id(1, 2)));
+        append(&mut shard, entries[2..].to_vec()).await.await.unwrap().unwrap();
+        drop(shard);
+        log.close().await.unwrap();
+
+        disks.crash(&mut SmallRng::seed_from_u64(0));
+        let kept = disks.open().shard(SHARD).try_get_log_entries(..).await.unwrap();
+        assert!(kept == entries, "acknowledged entries were lost");
     });
 }
 

@@ -46,8 +46,8 @@ pub async fn space_reclaimed(servers: &[Server]) {
     };
     let id = server.node().id();
     tracing::error!(
-        "node {id} has stopped serving after a disk failure; it will restart when disk space is \
-         available"
+        "node {id} has stopped serving after a disk failure; it will restart when the disk \
+         accepts writes"
     );
     release_ballast(server.directory().path());
     loop {
@@ -59,7 +59,7 @@ pub async fn space_reclaimed(servers: &[Server]) {
     }
 }
 
-/// Starts the node or the development cluster in `dir`, retrying while the disk is full.
+/// Starts the node or the development cluster in `dir`, retrying while the disk is full or failing.
 pub async fn restart_with_retry<T>(
     dir: &Path,
     start: impl AsyncFn() -> Result<T, Failure>,
@@ -67,17 +67,25 @@ pub async fn restart_with_retry<T>(
     let mut is_reported = false;
     loop {
         let failure = match start().await {
-            Err(failure) if is_disk_full(&failure.message) => failure,
+            Err(failure) if may_clear(&failure.message) => failure,
             started => return started,
         };
         if !std::mem::replace(&mut is_reported, true) {
-            tracing::error!("{}; waiting for disk space", failure.message);
+            let awaited = if is_disk_full(&failure.message) { "disk space" } else { "the disk" };
+            tracing::error!("{}; waiting for {awaited}", failure.message);
         }
         release_ballast(dir);
         // A development cluster has a subdirectory for each node.
         dir.read_dir().into_iter().flatten().flatten().for_each(|it| release_ballast(&it.path()));
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns true if a start has failed because of the disk. Other errors of the operating system,
+/// such as a port that is in use, need the operator.
+fn may_clear(reason: &str) -> bool {
+    let signs = ["Input/output error", "disk I/O error"];
+    is_disk_full(reason) || signs.iter().any(|words| reason.contains(words))
 }
 
 /// Creates the ballast file if it is missing, unless that could raise the space alarm. Deletes it
