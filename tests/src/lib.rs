@@ -3,12 +3,14 @@
 //! The tests themselves are in `tests/tests`, one file or directory for each area.
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `guests`, `sweep`, `tables`, `tamper`, `typed`: standalone inputs and tools
+//! - `guests`, `tables`, `tamper`, `typed`: standalone inputs and tools
 //! - `timer_model`: checking the changes and runs of a timer
 //! - `history`: recording the reads and writes of clients, and checking them for strict
 //!   serializability
 //! - `hostile`: arbitrary well-formed requests from an authenticated client
+//! - `lifecycle`: sequences of operator actions, and what they cover
 //! - `cluster`, `lone_node`, `load`: real in-process clusters and load generation
+//! - `sweep`: running many seeds of the simulator
 //! - `sim`: whole clusters in the deterministic simulator
 
 // The simulator's runtime is a drop-in replacement for tokio.
@@ -16,8 +18,6 @@
 extern crate madsim_tokio as tokio;
 
 pub mod guests;
-#[cfg(madsim)]
-pub mod sweep;
 pub mod tables;
 #[cfg(not(madsim))]
 pub mod tamper;
@@ -30,12 +30,17 @@ pub mod history;
 
 pub mod hostile;
 
+pub mod lifecycle;
+
 #[cfg(not(madsim))]
 pub mod cluster;
 #[cfg(not(madsim))]
 pub mod lone_node;
 #[cfg(not(madsim))]
 pub mod load;
+
+#[cfg(madsim)]
+pub mod sweep;
 
 #[cfg(madsim)]
 pub mod sim;

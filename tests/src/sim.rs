@@ -44,6 +44,7 @@ mod quorum_loss;
 mod invariants;
 mod join;
 mod learner;
+mod lifecycle;
 mod links;
 mod mortal;
 mod network;

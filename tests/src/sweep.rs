@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use crate::lifecycle::{Action, Coverage, Sequence};
+
 /// Timeout for one run. Runs normally take a few seconds, so exceeding it indicates a hang.
 const RUN_LIMIT: Duration = Duration::from_secs(180);
 
@@ -61,6 +63,8 @@ pub struct Summary {
     pub real_ms: u64,
     /// Number of injected faults of each kind.
     pub faults: BTreeMap<String, u64>,
+    /// The actions of the lifecycle test that were performed.
+    pub actions: Vec<Action>,
 }
 
 /// A seed that did not pass.
@@ -82,6 +86,8 @@ pub struct SweepReport {
     pub failures: Vec<Failure>,
     /// Sums over all runs that passed.
     pub sum: Summary,
+    /// What the lifecycle runs that passed have covered.
+    pub coverage: Coverage,
     /// Duration of the sweep.
     pub took: Duration,
 }
@@ -131,6 +137,29 @@ impl Sweep {
             eprintln!();
         }
         report
+    }
+
+    /// Shrinks the `steps` of a lifecycle run to those that still violate the same invariant.
+    /// `run` must not list steps. Returns `None` if it passes.
+    pub fn shrink(&self, run: &Run, steps: Sequence) -> Option<(Sequence, Failure)> {
+        let attempt = |steps: &Sequence| {
+            let options = format!("{} --steps {steps}", run.options);
+            self.run_one(&Run { seed: run.seed, options }).err()
+        };
+        let mut last = attempt(&steps)?;
+        let invariant = invariant_of(&last);
+        let shrunk = steps.shrink(|candidate| {
+            let Some(failure) = attempt(candidate) else { return false };
+            if invariant_of(&failure) != invariant {
+                return false;
+            }
+            if self.is_shown {
+                eprintln!("{} steps fail: {candidate}", candidate.0.len());
+            }
+            last = failure;
+            true
+        });
+        Some((shrunk, last))
     }
 
     fn work(&self, state: &Mutex<State>, stop: &AtomicBool, started: Instant, record: &Record<'_>) {
@@ -254,6 +283,11 @@ pub fn headline(what: &str) -> String {
     said.trim_start_matches("assertion `left == right` failed: ").to_string()
 }
 
+/// Returns the name of the violated invariant, with which the message begins.
+fn invariant_of(failure: &Failure) -> String {
+    headline(&failure.what).split(':').next().unwrap_or_default().to_string()
+}
+
 impl SweepReport {
     /// Counts one run.
     pub fn add(&mut self, outcome: &Outcome) {
@@ -262,6 +296,7 @@ impl SweepReport {
             Err(failure) => return self.failures.push(failure.clone()),
         };
         self.passed += 1;
+        self.coverage.add(&summary.actions);
         self.sum.messages += summary.messages;
         self.sum.simulated_ms += summary.simulated_ms;
         self.sum.real_ms += summary.real_ms;

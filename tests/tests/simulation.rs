@@ -28,6 +28,9 @@ const SIM: &str = env!("CARGO_BIN_EXE_aspen-sim");
 /// Seeds for the sweep, across all test partitions. Use `make sim SEEDS=N` for more.
 const SEEDS: Range<u64> = 1..151;
 
+/// Seeds for the lifecycle test.
+const LIFECYCLE_SEEDS: Range<u64> = 1..241;
+
 /// Seeds for each regression scenario and single-mechanism test.
 const SCENARIO_SEEDS: Range<u64> = 1..13;
 
@@ -139,6 +142,11 @@ fn simulation_is_deterministic_for_a_seed() {
 #[test]
 fn simulation_sweep_upholds_every_invariant() {
     Simulator::build().must_pass(&[], SEEDS);
+}
+
+#[test]
+fn simulation_lifecycle_loses_no_data_and_ends_healthy() {
+    Simulator::build().must_pass(&["--scenario lifecycle"], LIFECYCLE_SEEDS);
 }
 
 /// Regression tests for bugs that the simulator found. A seed's behavior changes whenever the
@@ -409,6 +417,11 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::SkipRemovedShards | Bug::KeepRemovedItems | Bug::UnfencedDeployment => CATALOG,
         Bug::ClientMovesClock | Bug::OwnerlessLease | Bug::OrphanTimer => HOSTILE,
         Bug::UnsharedViews | Bug::RawErrors => HOSTILE,
+        Bug::ReuseLeaseIds => "--scenario lifecycle --actions shrink,restore,grow",
+        Bug::TrustPageCache => "--scenario lifecycle --actions failsync,crash,deploy",
+        Bug::RecoverHalfReshard => "--scenario lifecycle --actions lag,grow,shrink,recover",
+        Bug::UncountedTimers => "--scenario lifecycle --actions flood,freedisk",
+        Bug::PinEmptyShard => "--scenario lifecycle --actions setreplicas,grow,shrink,losenode",
         Bug::AbortOnRecovery => "--scenario recovery",
         Bug::UnsafeAddVoter => "--scenario replace",
         Bug::IgnoreZones | Bug::SystemIgnoresZones => "--scenario zones",

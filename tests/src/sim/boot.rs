@@ -19,13 +19,16 @@ use super::running_nodes::RunningNodes;
 use super::trace::Trace;
 use super::transport::SimTransport;
 
+pub type InitialMembers = Arc<Mutex<Vec<(NodeId, PeerAddr)>>>;
+
 /// Everything that a machine needs to start.
 #[derive(Clone)]
 pub struct Boot {
     pub number: u8,
     /// The node's identity, or `None` if the machine is waiting to join.
     pub seat: Arc<Mutex<Option<Identity>>>,
-    pub initial_members: Vec<(NodeId, PeerAddr)>,
+    /// The nodes that bootstrap the current cluster.
+    pub initial_members: InitialMembers,
     pub states: PathBuf,
     pub disk: SimDisk,
     pub clock: Clock,
@@ -88,9 +91,10 @@ impl Boot {
             self.running.started(self.number, node.clone(), log);
         }
         self.trace.event(format_args!("  n{} runs as {id}", self.number));
-        if self.initial_members[0].0 == id {
+        let members = self.initial_members.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if members[0].0 == id {
             // A disk or power failure may interrupt initialization; it is retried on the next boot.
-            if let Err(error) = node.initialize(&self.initial_members).await {
+            if let Err(error) = node.initialize(&members).await {
                 self.trace.event(format_args!("  n{}: {error}", self.number));
             }
         }

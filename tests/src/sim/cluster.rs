@@ -25,16 +25,16 @@ use madsim::time::{sleep, timeout};
 
 use super::addresses::{CLIENTS, client_address, node_address, node_ip, socket_of};
 use super::background::{Drift, POLL_INTERVAL, drift, is_equal, observe};
-use super::boot::Boot;
-use super::disk::{SimDisk, Trouble};
+use super::boot::{Boot, InitialMembers};
+use super::disk::{SimDisk, SyncFault, Trouble};
 use super::invariants::Watch;
 use super::network::Network;
 use super::plan::Plan;
 use super::running_nodes::RunningNodes;
-use super::scenario::Scenario;
 use super::trace::Trace;
 use super::transport::SimTransport;
 
+/// The ID of a run's first cluster.
 const CLUSTER: u128 = 0xa59e;
 
 /// Timeout for replicas to converge after writes stop. Allows for an election and a snapshot
@@ -58,6 +58,8 @@ pub struct SimCluster {
     pub shards: u16,
     /// Network faults that madsim does not provide.
     pub network: Network,
+    id: u128,
+    bootstrap_nodes: InitialMembers,
     machines: BTreeMap<u8, Machine>,
     running: RunningNodes,
     trace: Trace,
@@ -90,20 +92,19 @@ impl SimCluster {
         let bootstrap_node = |number| (NodeId::new(u64::from(number)), node_address(number));
         let initial_members: Vec<_> = numbers.map(bootstrap_node).collect();
         let (mut machines, mut drifts) = (BTreeMap::new(), vec![]);
-        for number in 1..=plan.nodes + 1 {
+        let bootstrap_nodes = Arc::new(Mutex::new(initial_members.clone()));
+        for number in 1..=plan.machines() {
             let address = node_address(number);
             let mut identity =
                 Identity::new(CLUSTER, NodeId::new(number.into()), plan.shards, address);
             identity.peers = initial_members.iter().map(|(_, address)| *address).collect();
             identity.clients = (1..=CLIENTS).map(|number| client_address(number).id).collect();
-            if plan.scenario == Some(Scenario::Shapes) {
-                identity.factor = plan.nodes;
-            }
+            identity.factor = plan.replicas();
             let is_bootstrap_node = number <= plan.nodes;
             let boot = Boot {
                 number,
                 seat: Arc::new(Mutex::new(is_bootstrap_node.then_some(identity))),
-                initial_members: initial_members.clone(),
+                initial_members: bootstrap_nodes.clone(),
                 states: states.join(format!("n{number}")),
                 disk: SimDisk::new(plan.disk_bytes(), plan.segment_bytes()),
                 clock: Clock::system(),
@@ -143,6 +144,8 @@ impl SimCluster {
             initial_members,
             shards,
             network,
+            id: CLUSTER,
+            bootstrap_nodes,
             machines,
             running,
             trace,
@@ -181,6 +184,33 @@ impl SimCluster {
     pub fn seated(&self) -> Vec<u8> {
         let has_node = |machine: &&u8| lock(&self.machines[*machine].seat).is_some();
         self.machines.keys().filter(has_node).copied().collect()
+    }
+
+    /// Returns the machines that have no node.
+    pub fn unseated(&self) -> Vec<u8> {
+        self.machines.keys().filter(|number| self.node_id(**number).is_none()).copied().collect()
+    }
+
+    /// Returns the node that is running on a machine.
+    pub fn node(&self, number: u8) -> Option<Arc<ShardedRaftNode>> {
+        self.running.lock().nodes.get(&number).cloned()
+    }
+
+    /// Returns a handle for running tasks that end with the machine's process.
+    pub fn machine(&self, number: u8) -> &NodeHandle {
+        &self.machines[&number].handle
+    }
+
+    /// Starts a new cluster of one node. No machine may have a node.
+    pub fn bootstrap_new(&mut self, number: u8, shards: u16) {
+        assert!(self.seated().is_empty(), "the old cluster is gone");
+        let node = NodeId::new(1);
+        self.id += 1;
+        self.shards = shards;
+        *lock(&self.bootstrap_nodes) = vec![(node, node_address(number))];
+        *lock(&self.watch) = Watch::new(self.trace.clone());
+        self.seat(number, node, vec![node_address(number)]);
+        self.restart(number);
     }
 
     /// Returns the machines that have power.
@@ -236,7 +266,7 @@ impl SimCluster {
         disk.fail_power(handle.id(), operations, PARTITION_WAIT).await;
         self.take_down(number).await;
         let (kept, lost) = disk.settle();
-        let states_lost = rand::random_bool(0.5);
+        let states_lost = rand::random_bool(0.5) || sim_files::has_skipped_pages(states);
         if states_lost {
             sim_files::lose_unsynced(states).expect("files can be copied");
         }
@@ -313,6 +343,16 @@ impl SimCluster {
         self.machines[&number].disk.trouble(trouble);
     }
 
+    /// Makes syncs of a machine's log fail, or succeed again.
+    pub fn fail_syncs(&self, number: u8, fault: Option<SyncFault>) {
+        self.machines[&number].disk.fail_syncs(fault);
+    }
+
+    /// Returns the disk space that a machine's log uses.
+    pub fn log_bytes(&self, number: u8) -> u64 {
+        self.machines[&number].disk.used_bytes()
+    }
+
     /// Flips bits in a stopped machine's log.
     pub fn rot_log(&self, number: u8, sectors: u32) {
         self.machines[&number].disk.rot(sectors);
@@ -357,7 +397,7 @@ impl SimCluster {
     /// Gives machine `number`, which must be down or unused, empty disks and a new node identity.
     pub fn seat(&self, number: u8, node: NodeId, peers: Vec<PeerAddr>) {
         let machine = &self.machines[&number];
-        let mut identity = Identity::new(CLUSTER, node, self.shards, node_address(number));
+        let mut identity = Identity::new(self.id, node, self.shards, node_address(number));
         identity.peers = peers;
         identity.clients = (1..=CLIENTS).map(|number| client_address(number).id).collect();
         machine.disk.replace();

@@ -7,6 +7,9 @@
 //! disk has a fixed capacity; it can fill up, fail writes, and suffer bit rot while detached. The
 //! log simulates latency (`Log::slow_down`).
 //!
+//! A sync can fail. As on Linux, the writes that it covered stay readable until the power fails, and
+//! no later sync makes them durable.
+//!
 //! Each creation, rename and deletion since the last directory sync is also randomly kept or lost.
 
 use std::collections::BTreeMap;
@@ -25,6 +28,9 @@ use tokio::sync::Notify;
 
 /// The unit of atomic disk writes.
 const SECTOR_BYTES: usize = 512;
+
+/// The error number of an I/O error, on every Unix system.
+const EIO: i32 = 5;
 
 /// An upper bound on the operations needed to create a segment and seal the previous one.
 const ROLL_OPERATIONS: u32 = 60;
@@ -48,6 +54,8 @@ struct File {
     /// The contents visible to a reader: the durable bytes plus all unsynced changes.
     view: Vec<u8>,
     unsynced: Vec<Change>,
+    /// The end of the last byte that has been written. The rest of the file is a hole.
+    written: usize,
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +72,16 @@ struct Image {
     failures: u64,
     cut: Option<Cut>,
     trouble: Option<Trouble>,
+    sync_fault: Option<SyncFault>,
+}
+
+/// The syncs of files that fail with `EIO`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncFault {
+    Next,
+    /// The next sync of a file other than the journal, which has most of them.
+    NextSegment,
+    All,
 }
 
 /// A fault in a running disk.
@@ -154,6 +172,18 @@ impl SimDisk {
         self.image().trouble = trouble;
     }
 
+    /// Sets or clears a fault of syncs. It outlasts a restart.
+    pub fn fail_syncs(&self, fault: Option<SyncFault>) {
+        self.image().sync_fault = fault;
+    }
+
+    /// Returns the size of the files without their holes.
+    pub fn used_bytes(&self) -> u64 {
+        let image = self.image();
+        let files = image.names.values().map(|inode| &image.files[*inode]);
+        files.map(|file| file.written.min(file.view.len()) as u64).sum()
+    }
+
     /// Flips one bit in each of several sectors per file. The disk must not be in use.
     pub fn rot(&self, sectors: u32) {
         for file in self.image().files.iter_mut().filter(|file| !file.durable.is_empty()) {
@@ -174,8 +204,12 @@ impl SimDisk {
     /// Copies the visible contents of another disk. This disk must not be in use.
     pub fn copy_from(&self, other: &SimDisk) {
         let (mut image, other) = (self.image(), other.image());
-        let copy =
-            |it: &File| File { durable: it.view.clone(), view: it.view.clone(), unsynced: vec![] };
+        let copy = |it: &File| File {
+            durable: it.view.clone(),
+            view: it.view.clone(),
+            unsynced: vec![],
+            written: it.written,
+        };
         image.files = other.files.iter().map(copy).collect();
         image.names = other.names.clone();
         image.sync_names();
@@ -237,6 +271,25 @@ impl Image {
         }
     }
 
+    /// Syncs a file, unless a fault prevents it.
+    fn sync_file(&mut self, inode: usize) -> io::Result<()> {
+        let is_journal = self.names.get("journal") == Some(&inode);
+        match self.sync_fault {
+            None => {}
+            Some(SyncFault::NextSegment) if is_journal => {}
+            Some(fault) => {
+                self.sync_fault.take_if(|_| fault != SyncFault::All);
+                let file = &mut self.files[inode];
+                file.unsynced.retain(|change| matches!(change, Change::Length(_)));
+                file.unsynced.push(Change::Length(file.view.len()));
+                file.sync();
+                return Err(io::Error::from_raw_os_error(EIO));
+            }
+        }
+        self.files[inode].sync();
+        Ok(())
+    }
+
     /// Counts one operation toward a pending power failure. Returns the machine if its power fails
     /// now.
     fn take_operation(&mut self) -> Option<NodeId> {
@@ -281,7 +334,10 @@ impl File {
     fn change(&mut self, change: Change) {
         match &change {
             Change::Length(bytes) => self.view.resize(*bytes, 0),
-            Change::Bytes(offset, bytes) => write(&mut self.view, *offset, bytes),
+            Change::Bytes(offset, bytes) => {
+                write(&mut self.view, *offset, bytes);
+                self.written = self.written.max(offset + bytes.len());
+            }
         }
         self.unsynced.push(change);
     }
@@ -332,6 +388,12 @@ impl Attachment {
         Err(no_power())
     }
 
+    fn sync_file(&self, inode: usize) -> io::Result<()> {
+        let mut synced = Ok(());
+        self.mutate(|image| synced = image.sync_file(inode))?;
+        synced
+    }
+
     fn read<T>(&self, operation: impl FnOnce(&mut Image) -> T) -> io::Result<T> {
         let mut image = self.disk.image();
         match image.failures == self.failures {
@@ -364,6 +426,16 @@ impl LogDirectory for Attachment {
 
     fn view(&self, name: &str, with: &Builder) -> Result<ReadOnlyDatabase, DatabaseError> {
         with.open_read_only_with_backend(self.existing(name)?)
+    }
+
+    fn rewrite(&self, name: &str) -> io::Result<()> {
+        let inode = self.existing(name)?.inode;
+        self.mutate(|image| {
+            let file = &mut image.files[inode];
+            let contents = file.view[..file.written.min(file.view.len())].to_vec();
+            file.change(Change::Bytes(0, contents));
+        })?;
+        self.sync_file(inode)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -412,6 +484,6 @@ impl redb::StorageBackend for OpenFile {
     }
 
     fn sync_data(&self) -> Result<(), redb::BackendError> {
-        Ok(self.directory.mutate(|image| image.files[self.inode].sync())?)
+        Ok(self.directory.sync_file(self.inode)?)
     }
 }

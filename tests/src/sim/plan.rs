@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use aspen_client::Options;
 use aspen_core::bug::Bug;
+use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
 use aspen_node::Timing;
 
 use crate::history::Choices;
+use crate::lifecycle::Sequence;
 use crate::sim::fault_kind::FaultKind;
 use crate::sim::links::WideArea;
 use crate::sim::scenario::Scenario;
@@ -57,6 +59,8 @@ pub struct Plan {
     pub timing: Timing,
     /// The scenario to run instead of random faults, if any.
     pub scenario: Option<Scenario>,
+    /// The steps of the lifecycle scenario.
+    pub steps: Sequence,
 }
 
 /// The log disk's capacity in runs with large values. Such runs write more than this amount in
@@ -111,6 +115,7 @@ impl Plan {
             bug: None,
             timing: timing(),
             scenario: None,
+            steps: Sequence::default(),
             wide_area: None,
             wrong_clock: None,
         };
@@ -230,6 +235,7 @@ impl Plan {
                 (self.nodes, self.shards, self.pause) = (5, 3, Duration::from_millis(400));
                 (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(25));
             }
+            Scenario::Lifecycle => self.set_lifecycle(),
             Scenario::Distance | Scenario::Hidden => self.set_tour(),
             Scenario::Backlog => self.set_backlog(),
             Scenario::Space | Scenario::Repair => self.set_storage(),
@@ -276,6 +282,33 @@ impl Plan {
         } else {
             wide.round_trip = Duration::from_millis(if seed % 4 == 0 { 160 } else { 300 });
             wide.far_node = (seed % 3 == 0).then_some(1 + (seed / 3 % 3) as u8);
+        }
+    }
+
+    fn set_lifecycle(&mut self) {
+        let mut choices = Choices::new(self.seed ^ 0xc1c1e);
+        self.workloads.clear();
+        self.steps = Sequence::draw(self.seed, &[]);
+        self.nodes = [3, 3, 4, 5][choices.below(4) as usize];
+        self.shards = 1 + choices.below(3) as u16;
+        self.loss = 0.0;
+        self.latency.1 = self.latency.1.min(Duration::from_millis(10));
+        // The model compares the times of writes with those of backups.
+        self.skew_ms = 0;
+        self.wrong_clock = None;
+    }
+
+    /// Returns the number of machines, including those that wait to join.
+    pub fn machines(&self) -> u8 {
+        if self.scenario == Some(Scenario::Lifecycle) { 7 } else { self.nodes + 1 }
+    }
+
+    /// Returns the initial number of replicas per shard.
+    pub fn replicas(&self) -> u8 {
+        match self.scenario {
+            Some(Scenario::Shapes) => self.nodes,
+            Some(Scenario::Lifecycle) if self.seed.is_multiple_of(5) => 1,
+            _ => REPLICATION_FACTOR_DEFAULT,
         }
     }
 
@@ -346,6 +379,10 @@ impl Plan {
 
     /// Returns the log segment size, which is small so that segments are often created and deleted.
     pub fn segment_bytes(&self) -> u64 {
+        if self.scenario == Some(Scenario::Lifecycle) {
+            // A segment must outlive a few steps for a fault in it to meet another one.
+            return self.timing.log_bytes / 8;
+        }
         self.timing.log_bytes / if self.has_large_values() { 2 } else { 256 }
     }
 
@@ -382,6 +419,7 @@ impl Plan {
             bug: None,
             timing: timing(),
             scenario: None,
+            steps: Sequence::default(),
             wide_area: None,
         }
     }

@@ -23,6 +23,7 @@ use super::hostile::attack_tenants;
 use super::invariants::catalog::await_same_catalog;
 use super::invariants::{leaks, liveness, replicas};
 use super::learner::outpace_the_learner;
+use super::lifecycle::run_lifecycle;
 use super::operator::{lose_the_replacement, roll_back};
 use super::overlap::overlap_in_a_group;
 use super::plan::Plan;
@@ -54,6 +55,9 @@ pub async fn run(
     trace.event(format_args!("{plan:?}"));
     let cluster =
         SimCluster::start(&plan, &directory.join("states"), &directory.join("synced"), &trace);
+    if plan.scenario == Some(Scenario::Lifecycle) {
+        return Box::pin(run_lifecycle(cluster, &plan, components, &trace)).await;
+    }
     if plan.wide_area.is_some() {
         await_leaders(&cluster).await;
     }
@@ -100,6 +104,7 @@ pub async fn run(
         Some(Scenario::Flood) => outpace_the_copy(&site, &client).await,
         Some(Scenario::Learner) => outpace_the_learner(&site, &client).await,
         Some(Scenario::Catalog) => interrupt_each_change(&site, &client).await,
+        Some(Scenario::Lifecycle) => unreachable!("it has its own clients and checks"),
         None if plan.reshards => {
             let attack = Attack::new(&cluster, &plan, &trace).run(&client);
             futures::join!(attack, reshard_repeatedly(&site, &client));

@@ -55,11 +55,13 @@ pub enum Scenario {
     Learner,
     /// A client dies after each request of a deployment or another change of the catalog.
     Catalog,
+    /// A long sequence of operator actions and faults, beside every kind of state.
+    Lifecycle,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 26] = [
+    pub const ALL: [Scenario; 27] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -86,5 +88,6 @@ impl Scenario {
         Scenario::Flood,
         Scenario::Learner,
         Scenario::Catalog,
+        Scenario::Lifecycle,
     ];
 }

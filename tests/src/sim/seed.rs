@@ -14,6 +14,7 @@ use madsim::time::TimeHandle;
 
 use super::fault_kind::FaultKind;
 use super::trace::Trace;
+use crate::lifecycle::Action;
 
 /// Functions run on the simulation thread and share its stack with nodes, clients and the executor.
 const STACK_BYTES: usize = aspen_functions::STACK_BYTES + (48 << 20);
@@ -26,6 +27,8 @@ pub struct Report {
     pub messages: u64,
     /// Number of injected faults of each kind.
     pub faults: BTreeMap<FaultKind, u64>,
+    /// The actions of the lifecycle test that were performed.
+    pub actions: Vec<Action>,
     /// Elapsed simulated time.
     pub simulated: Duration,
     /// Elapsed wall-clock time.
@@ -53,11 +56,11 @@ where
             TimeHandle::current().elapsed()
         });
         drop(runtime);
-        (trace.text(), trace.messages(), trace.faults(), simulated)
+        (trace.text(), trace.messages(), trace.faults(), trace.actions(), simulated)
     };
     let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(simulation);
     let ended = thread.expect("a thread can be spawned").join();
-    let (trace, messages, faults, simulated) =
+    let (trace, messages, faults, actions, simulated) =
         ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    Report { trace, messages, faults, simulated, real: started.elapsed() }
+    Report { trace, messages, faults, actions, simulated, real: started.elapsed() }
 }

@@ -14,6 +14,7 @@ use madsim::time::TimeHandle;
 
 use super::addresses::socket_of;
 use super::fault_kind::FaultKind;
+use crate::lifecycle::Action;
 
 /// The trace of a run. Clones share the same state.
 #[derive(Clone)]
@@ -28,6 +29,7 @@ struct Events {
     messages: u64,
     wire: u64,
     faults: BTreeMap<FaultKind, u64>,
+    actions: Vec<Action>,
 }
 
 /// Simulated microseconds since the start of the run.
@@ -77,6 +79,16 @@ impl Trace {
     /// Returns the number of times that each fault happened.
     pub fn faults(&self) -> BTreeMap<FaultKind, u64> {
         self.events().faults.clone()
+    }
+
+    /// Records that the lifecycle test has performed an action.
+    pub fn action(&self, action: Action) {
+        self.events().actions.push(action);
+    }
+
+    /// Returns the actions that have been performed, in order.
+    pub fn actions(&self) -> Vec<Action> {
+        self.events().actions.clone()
     }
 
     /// Returns the number of messages recorded so far.

@@ -20,6 +20,7 @@ mod width;
 mod syntax;
 
 mod imports;
+mod lifecycle;
 mod modules;
 
 mod cycles;

@@ -56,7 +56,13 @@ impl SnapshotReceiver {
             return Err(full).context(FileSnafu { what: "creating", path: &path });
         }
         let file = File::create(&path).context(FileSnafu { what: "creating", path: &path })?;
-        let output = Output { path: path.clone(), file, hash: Checksum::default(), unsynced: 0, has_failed_sync: false };
+        let output = Output {
+            path: path.clone(),
+            file,
+            hash: Checksum::default(),
+            unsynced: 0,
+            has_failed_sync: false,
+        };
         let output = Arc::new(Mutex::new(output));
         Ok(Self {
             path,

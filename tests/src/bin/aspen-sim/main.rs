@@ -26,6 +26,7 @@ mod simulator {
     use std::{env, fs, thread};
 
     use aspen_core::bug::{self, Bug};
+    use aspen_tests::lifecycle::{Action, Sequence};
     use aspen_tests::sim::components;
     use aspen_tests::sim::{FaultKind, Plan, Report, Scenario, Workload, run, run_seed};
     use aspen_tests::sweep::{Run, Summary, Sweep, SweepReport, headline, prepare, scratch};
@@ -68,8 +69,18 @@ mod simulator {
             /// Stop at the first failure
             #[arg(long)]
             first: bool,
+            /// Write the pairs and triples of actions that the lifecycle test has covered
+            #[arg(long, value_name = "FILE")]
+            coverage: Option<PathBuf>,
             #[command(flatten)]
             options: Options,
+        },
+        /// Reduce a failing seed of the lifecycle test to a short sequence
+        Shrink {
+            #[command(flatten)]
+            options: Options,
+            /// The seed
+            seed: u64,
         },
         /// Run or resume the current commit's release sweep, and write its page
         Release {
@@ -132,6 +143,12 @@ mod simulator {
         /// Run a scenario from `sim/scenario.rs`, such as `hostile`, instead of random faults
         #[arg(long)]
         scenario: Option<String>,
+        /// Draw the lifecycle test's steps only from these actions, such as `grow,restore`
+        #[arg(long, value_delimiter = ',', value_parser = Action::named, requires = "scenario")]
+        actions: Vec<Action>,
+        /// Run these steps of the lifecycle test, such as `shrink:0+4000,restore:1+0`
+        #[arg(long, requires = "scenario")]
+        steps: Option<Sequence>,
         /// Use the components that `prepare` wrote to this directory
         #[arg(long)]
         components: Option<PathBuf>,
@@ -147,9 +164,10 @@ mod simulator {
         }
         let done = match Cli::parse().command {
             Command::Run { brief, trace, options, seed } => run_one(seed, brief, trace, &options),
-            Command::Sweep { seeds, from, jobs, first, options } => {
-                sweep(from..from + seeds, processes(jobs), first, &options)
+            Command::Sweep { seeds, from, jobs, first, coverage, options } => {
+                sweep(from..from + seeds, processes(jobs), first, coverage, &options)
             }
+            Command::Shrink { options, seed } => shrink(seed, &options),
             Command::Release { seeds, jobs, first } => {
                 crate::release::sweep(seeds, processes(jobs), first).map(|swept| print(&swept))
             }
@@ -210,6 +228,7 @@ mod simulator {
             simulated_ms: report.simulated.as_millis() as u64,
             real_ms: report.real.as_millis() as u64,
             faults: report.faults.iter().map(fault).collect(),
+            actions: report.actions.clone(),
         }
     }
 
@@ -217,7 +236,13 @@ mod simulator {
         jobs.or(thread::available_parallelism().ok()).map_or(1, usize::from)
     }
 
-    fn sweep(seeds: std::ops::Range<u64>, jobs: usize, first: bool, options: &Options) -> Done {
+    fn sweep(
+        seeds: std::ops::Range<u64>,
+        jobs: usize,
+        first: bool,
+        coverage: Option<PathBuf>,
+        options: &Options,
+    ) -> Done {
         options.plan(seeds.start)?;
         let directory = scratch()?;
         let sweep = Sweep {
@@ -228,15 +253,45 @@ mod simulator {
             stops_at_failure: first,
             is_shown: true,
         };
-        Ok(print(&sweep.run(&|_, _| {})))
+        let swept = sweep.run(&|_, _| {});
+        if let Some(path) = coverage {
+            fs::write(path, swept.coverage.list())?;
+        }
+        Ok(print(&swept))
+    }
+
+    fn shrink(seed: u64, options: &Options) -> Done {
+        let plan = options.plan(seed)?;
+        if plan.scenario != Some(Scenario::Lifecycle) {
+            return Err("only the steps of `--scenario lifecycle` can be shrunk".into());
+        }
+        let directory = scratch()?;
+        let sweep = Sweep {
+            program: env::current_exe()?,
+            components: options.prepared(&directory)?,
+            runs: vec![],
+            jobs: 1,
+            stops_at_failure: true,
+            is_shown: true,
+        };
+        let options = Options { actions: vec![], steps: None, ..options.clone() };
+        let run = Run { seed, options: options.args().join(" ") };
+        let Some((_, failure)) = sweep.shrink(&run, plan.steps) else {
+            return Err(format!("seed {seed} passes").into());
+        };
+        println!("{}\n  replay: {}", headline(&failure.what), failure.run.replay());
+        Ok(true)
     }
 
     /// Prints the results, and returns true if every seed passed.
     fn print(swept: &SweepReport) -> bool {
-        let SweepReport { passed, failures, sum, took } = swept;
+        let SweepReport { passed, failures, sum, coverage, took } = swept;
         for failure in failures {
             println!("seed {} FAILS: {}", failure.run.seed, headline(&failure.what));
             println!("  replay: {}", failure.run.replay());
+            if failure.run.options.contains("lifecycle") {
+                println!("  shrink: cargo sim shrink {} {}", failure.run.seed, failure.run.options);
+            }
         }
         let hours = sum.simulated_ms as f64 / 3.6e6;
         let speed = sum.simulated_ms as f64 / sum.real_ms.max(1) as f64;
@@ -248,6 +303,9 @@ mod simulator {
             speed,
             sum.messages
         );
+        if !coverage.is_empty() {
+            println!("covered {coverage}");
+        }
         let total: u64 = sum.faults.values().sum();
         println!("{total} faults:");
         for (fault, count) in &sum.faults {
@@ -280,6 +338,12 @@ mod simulator {
             if let Some(name) = &self.scenario {
                 plan.set_scenario(named(name, &Scenario::ALL)?);
             }
+            if !self.actions.is_empty() {
+                plan.steps = Sequence::draw(seed, &self.actions);
+            }
+            if let Some(steps) = &self.steps {
+                plan.steps = steps.clone();
+            }
             let is_open = self.workload.is_empty() && self.fault.is_empty();
             plan.reshards = self.reshards.unwrap_or(plan.reshards && is_open);
             if !self.fault.is_empty() {
@@ -308,6 +372,13 @@ mod simulator {
             self.fault.iter().for_each(|fault| add("--fault", fault));
             self.reshards.iter().for_each(|it| add("--reshards", &it.to_string()));
             self.scenario.iter().for_each(|scenario| add("--scenario", scenario));
+            if !self.actions.is_empty() {
+                add(
+                    "--actions",
+                    &Vec::from_iter(self.actions.iter().map(|it| it.name())).join(","),
+                );
+            }
+            self.steps.iter().for_each(|steps| add("--steps", &steps.to_string()));
             self.round_trip.iter().for_each(|ms| add("--round-trip", &ms.to_string()));
             self.far_node.iter().for_each(|node| add("--far-node", &node.to_string()));
             self.bandwidth.iter().for_each(|bytes| add("--bandwidth", &bytes.to_string()));
