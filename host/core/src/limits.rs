@@ -40,9 +40,9 @@ pub const READ_BYTES_MAX: usize = 4 << 20;
 /// for a maximum-size record and its key, plus a few small records.
 pub const RESULTS_BYTES_MAX: usize = (1 << 20) + (128 << 10);
 
-/// Maximum number of tombstones kept per shard to validate range reads. At 10,000 deletes per
-/// second, this many tombstones cover 6 s, which is longer than a transaction lasts. A range read
-/// that predates the retained tombstones is rejected, and the client reads the range again.
+/// Maximum number of deletions on a shard between a range read and its validation. At 10,000
+/// deletes per second, this many cover 6 s, which is longer than a transaction lasts. An older read
+/// is rejected, and the client reads the range again. The tombstones are stored on disk.
 pub const TOMBSTONES_MAX: usize = 65_536;
 
 /// Maximum number of leases per shard, including those that implement TTLs. Each lease uses about

@@ -40,6 +40,6 @@ pub use timer::{
     TimerState,
 };
 pub use timer_queue::{QueuedTimer, TimerFilter, TimerHealth, TimerPage, TimerQueue};
-pub use tombstone::{TombstoneChanges, Tombstones};
+pub use tombstone::Tombstones;
 pub(crate) use upload::upload_row;
 pub use upload::{UploadId, UploadParts, Uploads};

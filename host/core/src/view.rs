@@ -14,6 +14,7 @@ mod alias;
 mod error;
 mod components;
 
+use crate::ids::Revision;
 use crate::key::{Key, KeyRange};
 
 pub use alias::{Alias, AliasTarget, Canary};
@@ -49,6 +50,16 @@ pub trait View {
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
         self.scan(range, reverse, visit)
+    }
+
+    /// Calls `visit` with the key and the revision of each deletion, newest first, until `visit`
+    /// returns false. Only the first [`crate::state::Tombstones::STORED`] are the same on all
+    /// replicas. Fails unless the view is a shard's state, because functions have no use for this.
+    fn scan_tombstones(
+        &self,
+        _visit: &mut dyn FnMut(&[u8], Revision) -> bool,
+    ) -> Result<(), HostError> {
+        Err(HostError::new("reading tombstones", "the view has none"))
     }
 
     /// Returns the components at the same revision.

@@ -110,10 +110,13 @@ fn hash_covers_names_and_in_memory_state() {
     let (name, _) = model.aliases().unwrap().remove(0);
     model.remove_alias(&name);
     assert_ne!(hash_with(&model, model.resident(), &shard).hash, whole.hash);
+    let mut model = shard.model.clone();
+    model.add_tombstone(&key("z"), model.header().revision);
+    assert_ne!(hash_with(&model, model.resident(), &shard).hash, whole.hash);
     let parts: [fn(&mut Resident); 4] = [
         |resident| resident.sessions = Default::default(),
         |resident| resident.leases = Default::default(),
-        |resident| resident.tombstones = Default::default(),
+        |resident| resident.tombstones.compact(Revision::new(1)),
         |resident| resident.locks = Default::default(),
     ];
     for forget in parts {

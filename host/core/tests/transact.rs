@@ -6,7 +6,7 @@ use aspen_core::ids::{LeaseId, Revision, Timestamp};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::{
     EXPIRE_KEYS_MAX, KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX,
-    RANGE_READ_KEYS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
+    RANGE_READ_KEYS_MAX, TOMBSTONES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX,
 };
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{LeaseImage, State};
@@ -211,12 +211,56 @@ fn range_read_that_cannot_be_validated_is_rejected() {
         shard.transact(vec![], (0..TXN_OPS_MAX).map(write).collect());
     }
     assert_eq!(refusal(shard.check(unchanged(.., shard.revision()))), Refusal::RangeTooLarge);
-    // Set the tombstone horizon directly; a unit test covers eviction.
+    // Set the tombstone horizon directly, as a restore or a reshard does.
     let horizon = Revision::new(5);
     shard.model.resident_mut().tombstones.compact(horizon);
     let old = refusal(shard.check(unchanged("a".."b", 4)));
     assert_eq!(old, Refusal::RevisionTooOld { oldest: horizon });
     assert!(commits(shard.check(unchanged("a".."b", 5))));
+}
+
+#[test]
+fn key_that_was_deleted_and_created_again_is_one_conflict() {
+    let mut shard = Shard::new();
+    for _ in 0..2 {
+        shard.transact(vec![], vec![set("a", "x")]);
+        shard.transact(vec![], vec![delete("a")]);
+    }
+    for since in 0..4 {
+        assert_eq!(conflicts(shard.check(unchanged(.., since))).len(), 1);
+    }
+    shard.transact(vec![], vec![set("a", "x")]);
+    assert_eq!(conflicts(shard.check(unchanged(.., 0))).len(), 1);
+}
+
+/// Writes and deletes `count` keys that begin with `queue/`.
+fn drain_queue(shard: &mut Shard, count: usize) {
+    for start in (0..count).step_by(TXN_OPS_MAX) {
+        let numbers = start..count.min(start + TXN_OPS_MAX);
+        let keys: Vec<String> = numbers.map(|number| format!("queue/{number}")).collect();
+        assert!(commits(shard.transact(vec![], keys.iter().map(|key| set(key, "")).collect())));
+        assert!(commits(shard.transact(vec![], keys.iter().map(|key| delete(key)).collect())));
+    }
+}
+
+#[test]
+fn keys_deleted_before_a_range_read_do_not_count_toward_its_limit() {
+    let mut shard = Shard::new();
+    drain_queue(&mut shard, RANGE_READ_KEYS_MAX + 1);
+    let since = shard.revision();
+    shard.transact(vec![], vec![set("other", "")]);
+    assert!(commits(shard.check(unchanged(KeyRange::prefix("queue/"), since))));
+}
+
+#[test]
+fn range_read_outlasts_a_bounded_number_of_deletions() {
+    let mut shard = Shard::new();
+    drain_queue(&mut shard, TOMBSTONES_MAX);
+    assert!(commits(shard.check(unchanged("a".."b", 0))));
+    drain_queue(&mut shard, 1);
+    let oldest = Revision::new(2);
+    assert_eq!(refusal(shard.check(unchanged("a".."b", 1))), Refusal::RevisionTooOld { oldest });
+    assert!(commits(shard.check(unchanged("a".."b", 2))));
 }
 
 #[test]

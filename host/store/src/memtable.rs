@@ -22,7 +22,7 @@ use std::hint::black_box;
 use std::iter::from_fn;
 use std::sync::{Arc, OnceLock};
 
-use aspen_core::ids::{ComponentHash, Name};
+use aspen_core::ids::{ComponentHash, Name, Revision};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::sync::Mutex;
 use aspen_core::view::{Alias, Record};
@@ -51,6 +51,8 @@ pub struct Memtable {
     /// The index of the remaining records. The first scan or flush builds it, so writes do not pay
     /// for maintaining it unless the shard is scanned.
     last_run: OnceLock<SortedRun>,
+    /// Every deletion and its revision, oldest first, to validate range reads.
+    pub tombstones: Vec<(Key, Revision)>,
     /// Scans add to these, even while the memtable is shared.
     pub range_tombstones: Mutex<RangeTombstones>,
     /// A value of `None` marks a removed component.
@@ -116,11 +118,12 @@ impl Memtable {
     }
 
     fn len(&self) -> usize {
-        self.records.len() + self.components.len() + self.aliases.len()
+        self.records.len() + self.tombstones.len() + self.components.len() + self.aliases.len()
     }
 
     /// Merges a newer memtable into this one. Returns the size of the replaced writes.
     fn absorb(&mut self, newer: Memtable) -> usize {
+        self.tombstones.extend(newer.tombstones);
         self.components.extend(newer.components);
         self.aliases.extend(newer.aliases);
         let mut replaced = 0;
@@ -158,6 +161,7 @@ impl Clone for Memtable {
             records: self.records.clone(),
             runs: self.runs.clone(),
             last_run: self.last_run.clone(),
+            tombstones: self.tombstones.clone(),
             range_tombstones,
             components: self.components.clone(),
             aliases: self.aliases.clone(),

@@ -185,7 +185,6 @@ impl<'a, S: State> Writer<'a, S> {
         self.state.resident_mut().quotas.record(key, value_before, Some(&record.value));
         if before.is_none() {
             self.header.keys += 1;
-            self.state.resident_mut().tombstones.raise(key);
         }
         if let Some(changes) = &mut self.changes {
             let mut after = Image::from(&record);
@@ -206,10 +205,10 @@ impl<'a, S: State> Writer<'a, S> {
             changes.add(key, Some(before.clone()), None);
         }
         self.state.remove(key);
+        self.state.add_tombstone(key, self.revision);
         self.header.keys -= 1;
         let resident = self.state.resident_mut();
         resident.quotas.record(key, Some(&before.value), None);
-        resident.tombstones.record(key, self.revision);
         resident.leases.detach(before.lease, key);
         self.changed = true;
         before.version

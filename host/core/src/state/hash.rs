@@ -16,11 +16,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::codec::encode;
-use crate::ids::{ComponentHash, LogIndex, hex};
+use crate::ids::{ComponentHash, LogIndex, Revision, hex};
 use crate::key::{KeyRange, is_internal};
 use crate::state::catalog::HeldComponents;
 use crate::state::resident::Resident;
 use crate::state::shard::Header;
+use crate::state::tombstone::Tombstones;
 use crate::view::{HostError, Record, View};
 
 /// The hash of a whole state, and its size.
@@ -114,6 +115,7 @@ pub fn hash_state(
     for component in components {
         parts.component(view, &component)?;
     }
+    parts.tombstones(view)?;
     parts.resident(resident);
     parts.add(Part::Header, &[&encode(header)]);
     let Parts { sha, bytes } = parts;
@@ -154,6 +156,17 @@ impl Parts {
         Ok(())
     }
 
+    fn tombstones(&mut self, view: &dyn View) -> Result<(), HostError> {
+        let unvisited = Tombstones::visit_after(view, Revision::default(), |key, removed| {
+            self.add(Part::Tombstone, &[key, &removed.get().to_le_bytes()]);
+        })?;
+        // This revision decides which reads are too old.
+        if let Some(removed) = unvisited {
+            self.add(Part::Horizon, &[&removed.get().to_le_bytes()]);
+        }
+        Ok(())
+    }
+
     fn resident(&mut self, resident: &Resident) {
         let Resident { sessions, leases, tombstones, locks, uploads, change_log, quotas } =
             resident;
@@ -166,9 +179,6 @@ impl Parts {
         for image in leases.all() {
             self.add(Part::Lease, &[&encode(image)]);
             leases.keys(image.lease).for_each(|key| self.add(Part::LeaseKey, &[key.as_bytes()]));
-        }
-        for (key, removed) in tombstones.range(&KeyRange::all()) {
-            self.add(Part::Tombstone, &[key.as_bytes(), &removed.get().to_le_bytes()]);
         }
         self.add(Part::Horizon, &[&tombstones.horizon().get().to_le_bytes()]);
         for (txn, prepared) in locks.all_prepared() {

@@ -3,7 +3,7 @@
 //! Used by property tests, the native function test harness and diskless setups. Out of scope:
 //! durability and batching; every change is visible immediately.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,12 +15,15 @@ use crate::placement::ShardRouter;
 use crate::state::catalog::HeldComponents;
 use crate::state::resident::Resident;
 use crate::state::shard::{Header, State};
+use crate::state::tombstone::Tombstones;
 use crate::view::{Alias, Components, HostError, Record, View};
 
 /// A shard's state in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Model {
     records: BTreeMap<Key, Record>,
+    /// Newest first.
+    tombstones: VecDeque<(Key, Revision)>,
     components: BTreeMap<ComponentHash, Bytes>,
     aliases: BTreeMap<Name, Arc<Alias>>,
     header: Header,
@@ -113,6 +116,18 @@ impl View for Model {
         Ok(())
     }
 
+    fn scan_tombstones(
+        &self,
+        visit: &mut dyn FnMut(&[u8], Revision) -> bool,
+    ) -> Result<(), HostError> {
+        for (key, revision) in &self.tombstones {
+            if !visit(key.as_bytes(), *revision) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     fn components(&self) -> &dyn Components {
         self
     }
@@ -139,6 +154,11 @@ impl State for Model {
 
     fn remove(&mut self, key: &Key) {
         assert!(self.records.remove(key).is_some(), "only present keys are removed");
+    }
+
+    fn add_tombstone(&mut self, key: &Key, revision: Revision) {
+        self.tombstones.truncate(Tombstones::STORED - 1);
+        self.tombstones.push_front((key.clone(), revision));
     }
 
     fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes) {

@@ -10,7 +10,7 @@ use crate::state::change_log::ChangeLog;
 use crate::state::lease::{LeaseChanges, Leases};
 use crate::state::quota::{Quota, Quotas};
 use crate::state::session::{SessionChange, Sessions};
-use crate::state::tombstone::{TombstoneChanges, Tombstones};
+use crate::state::tombstone::Tombstones;
 use crate::state::upload::{UploadId, UploadParts, Uploads};
 use crate::two_phase::{LockChange, Locks};
 
@@ -21,7 +21,7 @@ pub struct Resident {
     pub sessions: Sessions,
     /// Leases and the keys attached to them.
     pub leases: Leases,
-    /// Recently deleted keys.
+    /// The horizon of the tombstones.
     pub tombstones: Tombstones,
     /// Keys locked by cross-shard transactions.
     pub locks: Locks,
@@ -38,7 +38,6 @@ pub struct Resident {
 pub struct ResidentChanges {
     pub sessions: Vec<SessionChange>,
     pub leases: LeaseChanges,
-    pub tombstones: TombstoneChanges,
     /// The current value of [`Tombstones::horizon`].
     pub horizon: Revision,
     pub locks: Vec<LockChange>,
@@ -54,7 +53,6 @@ impl Resident {
         ResidentChanges {
             sessions: self.sessions.take_changes(),
             leases: self.leases.take_changes(),
-            tombstones: self.tombstones.take_changes(),
             horizon: self.tombstones.horizon(),
             locks: self.locks.take_changes(),
             uploads: self.uploads.take_changes(),

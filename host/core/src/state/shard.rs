@@ -108,6 +108,10 @@ pub trait State: View + Components {
     /// Removes a record, which must exist.
     fn remove(&mut self, key: &Key);
 
+    /// Records that `key` was removed at `revision`, which is the latest one. All tombstones of a
+    /// revision must be added in one batch.
+    fn add_tombstone(&mut self, key: &Key, revision: Revision);
+
     /// Stores a component; storing it again changes nothing.
     fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes);
 

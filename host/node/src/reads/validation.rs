@@ -75,7 +75,7 @@ pub async fn read_unlocked<T: Send + 'static>(
     loop {
         let read = read.clone();
         let response = if needs_resident {
-            // Only the apply worker has the tombstones.
+            // Only the apply worker has the horizon of the tombstones.
             replica.reader.inspect(move |view, all, header| read(view, all, header)).await
         } else {
             replica

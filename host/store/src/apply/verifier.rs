@@ -5,7 +5,7 @@
 //! verifier                         ----- reads the whole view and hashes it ----- result
 //! ```
 //!
-//! The resident parts are those held entirely in memory, such as sessions, leases and tombstones.
+//! The resident parts are those held entirely in memory, such as sessions, leases and locks.
 //! Guarantees that the hash covers exactly the state after the entry, read through a separate
 //! connection to bypass cached pages. A corrupt page stops the replica, as it would while applying
 //! an entry. Copying the resident parts blocks apply for a few milliseconds, or a few hundred

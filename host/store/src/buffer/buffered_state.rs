@@ -16,7 +16,7 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::{Change, ChangeSet};
 use aspen_core::digest::Digest;
-use aspen_core::ids::{ComponentHash, Name};
+use aspen_core::ids::{ComponentHash, Name, Revision};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::sync::Mutex;
@@ -365,6 +365,13 @@ impl View for BufferedState {
         self.overlay()?.scan_stored(range, reverse, visit)
     }
 
+    fn scan_tombstones(
+        &self,
+        visit: &mut dyn FnMut(&[u8], Revision) -> bool,
+    ) -> Result<(), HostError> {
+        self.overlay()?.scan_tombstones(visit)
+    }
+
     fn components(&self) -> &dyn Components {
         self
     }
@@ -410,6 +417,11 @@ impl State for BufferedState {
 
     fn remove(&mut self, key: &Key) {
         self.write(key, None);
+    }
+
+    fn add_tombstone(&mut self, key: &Key, revision: Revision) {
+        self.bytes.writes += key.as_bytes().len() + size_of::<(Key, Revision)>();
+        self.batch.tombstones.push((key.clone(), revision));
     }
 
     fn set_component(&mut self, hash: &ComponentHash, bytes: &Bytes) {

@@ -179,6 +179,26 @@ impl View for OverlayView<'_> {
         Ok(())
     }
 
+    fn scan_tombstones(
+        &self,
+        visit: &mut dyn FnMut(&[u8], Revision) -> bool,
+    ) -> Result<(), HostError> {
+        let mut oldest_buffered = None;
+        for memtable in self.newest_first() {
+            for (key, revision) in memtable.tombstones.iter().rev() {
+                if !visit(key.as_bytes(), *revision) {
+                    return Ok(());
+                }
+                oldest_buffered = Some(*revision);
+            }
+        }
+
+        // Just after a flush commits, the file also has the tombstones of the oldest memtables.
+        self.file()?.scan_tombstones(&mut |key, revision| {
+            oldest_buffered.is_some_and(|oldest| revision >= oldest) || visit(key, revision)
+        })
+    }
+
     fn components(&self) -> &dyn Components {
         self
     }

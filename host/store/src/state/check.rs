@@ -43,6 +43,8 @@ pub fn check(db: &Connection) -> Result<(), StateFileError> {
 /// Reads everything except the records and the change log.
 pub fn check_small_tables(db: &Connection) -> Result<(), StateFileError> {
     ResidentStore::load(db)?;
+    let tombstones = SqliteView(db).scan_tombstones(&mut |_, _| true);
+    tombstones.map_err(|fault| StateFileError::of_row(&fault))?;
     let read = SqliteView(db).aliases().and_then(|_| check_components(db));
     read.map_err(|fault| StateFileError::of_row(&fault))
 }

@@ -19,7 +19,7 @@ pub const OWNER: &str = "owner";
 pub const PROGRESS: &str = "progress";
 /// The row that stores the Raft membership as of the last applied entry.
 pub const MEMBERSHIP: &str = "membership";
-/// The row that stores the revision up to which tombstones have been purged.
+/// The row that stores the revision up to which deletions may have no tombstone.
 pub const HORIZON: &str = "horizon";
 /// The row that stores the range of changes that the change log retains.
 pub const CHANGE_LOG: &str = "change_log";

@@ -1,4 +1,4 @@
-//! Writing the rows of keys, components and aliases.
+//! Writing the rows of keys, tombstones, components and aliases.
 //!
 //! Large values are stored in a separate table (`large`) instead of inline in `kv`. Out of scope:
 //! the enclosing transaction (`sqlite_state.rs`) and memory-resident rows (`resident_store.rs`).
@@ -6,13 +6,15 @@
 
 use aspen_core::ids::ComponentHash;
 use aspen_core::key::Key;
+use aspen_core::state::Tombstones;
 use aspen_core::view::Record;
 use bytes::Bytes;
 use rusqlite::{Connection, ToSql};
 
 use super::error::StateFileError;
-use super::row::execute;
+use super::row::{execute, first_row, number};
 use crate::limits::{FLUSH_CHARGE_BYTES, INLINE_BYTES_MAX};
+use crate::memtable::Memtables;
 use crate::throttle::{IoThrottle, Yielder};
 
 const SET: &str = "INSERT OR REPLACE INTO kv VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
@@ -62,6 +64,32 @@ pub fn write<'a>(
     }
     throttle.acquire(uncharged);
     Ok(())
+}
+
+/// Appends the tombstones of `memtables`, and removes those that no replica reads any longer.
+pub fn write_tombstones(db: &Connection, memtables: &Memtables) -> Result<(), StateFileError> {
+    let count: usize = memtables.oldest_first().map(|memtable| memtable.tombstones.len()).sum();
+    if count == 0 {
+        return Ok(());
+    }
+
+    // Like the rest of a flush, this must be idempotent.
+    let sql = "SELECT revision FROM tombstone ORDER BY id DESC LIMIT 1";
+    let stored = first_row(db, sql, [], |row| Ok(number(row, 0)?))?.unwrap_or(0);
+
+    let all = memtables.oldest_first().flat_map(|memtable| &memtable.tombstones);
+    let mut append = db.prepare_cached("INSERT INTO tombstone (key, revision) VALUES (?1, ?2)")?;
+    let mut yielder = Yielder::new();
+    for (key, revision) in all.skip(count.saturating_sub(Tombstones::STORED)) {
+        yielder.yield_if_due();
+        if revision.get() > stored {
+            append.execute((key.as_bytes(), revision.get().cast_signed()))?;
+        }
+    }
+
+    // SQLite numbers the rows consecutively, because the last one is never deleted.
+    let trim = "DELETE FROM tombstone WHERE id <= (SELECT max(id) FROM tombstone) - ?1";
+    execute(db, trim, [Tombstones::STORED as i64])
 }
 
 /// Stores a component, or removes it.

@@ -1,5 +1,4 @@
-//! Persists the memory-resident state: sessions, leases, tombstones, locks, quotas and
-//! in-progress uploads.
+//! Persists the memory-resident state: sessions, leases, locks, quotas and in-progress uploads.
 //!
 //! Guarantees that loading returns exactly what was stored. A key's lease is stored only in its
 //! record. Sessions have their own format (`session_store.rs`).
@@ -9,7 +8,7 @@ use std::sync::Arc;
 use aspen_core::codec::{decode, encode};
 use aspen_core::ids::{LeaseId, Owner, Revision, Timestamp};
 use aspen_core::key::Key;
-use aspen_core::state::{LeaseImage, Leases, Resident, ResidentChanges, Tombstones};
+use aspen_core::state::{LeaseImage, Leases, Resident, ResidentChanges};
 use aspen_core::two_phase::LockChange;
 use bytes::Bytes;
 use rusqlite::Connection;
@@ -35,11 +34,11 @@ impl ResidentStore {
         let (store, sessions) = SessionStore::load(db)?;
         let mut resident = Resident {
             sessions,
-            tombstones: load_tombstones(db)?,
             leases: load_leases(db)?,
             change_log: meta::get(db, CHANGE_LOG)?,
             ..Resident::default()
         };
+        resident.tombstones.compact(meta::get(db, HORIZON)?);
         let Resident { locks, uploads, quotas, .. } = &mut resident;
         load_of(db, "prepared", "txn", |txn, it| locks.restore_prepared(txn, Arc::new(it)))?;
         load_of(db, "decision", "txn", |txn, decision| locks.restore_decision(txn, decision))?;
@@ -54,20 +53,10 @@ impl ResidentStore {
         db: &Connection,
         changes: &ResidentChanges,
     ) -> Result<(), StateFileError> {
-        let ResidentChanges { sessions, leases, tombstones, horizon, locks, .. } = changes;
+        let ResidentChanges { sessions, leases, horizon, locks, .. } = changes;
         self.sessions.store(db, sessions)?;
         for (lease, image) in leases {
             store_lease(db, *lease, *image)?;
-        }
-        for (key, removed) in tombstones {
-            let key = key.as_bytes();
-            match removed {
-                Some(revision) => {
-                    let sql = "INSERT OR REPLACE INTO tombstone VALUES (?1, ?2)";
-                    execute(db, sql, (key, revision.get().cast_signed()))?
-                }
-                None => execute(db, "DELETE FROM tombstone WHERE key = ?1", [key])?,
-            };
         }
         for LockChange { txn, prepared, decision } in locks {
             let txn = encode(txn);
@@ -145,17 +134,4 @@ fn load_of<I: DeserializeOwned, T: DeserializeOwned>(
         restore(decode(&id).map_err(invalid)?, decode(&content).map_err(invalid)?);
     }
     Ok(())
-}
-
-fn load_tombstones(db: &Connection) -> Result<Tombstones, StateFileError> {
-    let mut tombstones = Tombstones::default();
-    let mut statement = db.prepare("SELECT key, revision FROM tombstone ORDER BY key")?;
-    let mut rows = statement.query([])?;
-    while let Some(row) = rows.next()? {
-        let key = Key::new(blob(row, 0)?).map_err(corrupt)?;
-        let revision = number(row, 1)?;
-        tombstones.restore(key, Revision::new(revision));
-    }
-    tombstones.compact(meta::get(db, HORIZON)?);
-    Ok(tombstones)
 }

@@ -315,6 +315,7 @@ impl SqliteState {
             (!group.is_empty()).then_some(group)
         });
         records::write(&self.db, groups.flatten(), throttle)?;
+        records::write_tombstones(&self.db, memtables)?;
         for memtable in memtables.oldest_first() {
             for (hash, bytes) in &memtable.components {
                 records::write_component(&self.db, hash, bytes.as_ref())?;

@@ -74,6 +74,24 @@ impl View for SqliteView<'_> {
         scan().map_err(|error| HostError::new("scanning keys", error))
     }
 
+    fn scan_tombstones(
+        &self,
+        visit: &mut dyn FnMut(&[u8], Revision) -> bool,
+    ) -> Result<(), HostError> {
+        let mut scan = || -> RowResult<()> {
+            let sql = "SELECT key, revision FROM tombstone ORDER BY id DESC";
+            let mut statement = self.0.prepare_cached(sql)?;
+            let mut rows = statement.query([])?;
+            while let Some(row) = rows.next()? {
+                if !visit(blob(row, 0)?, Revision::new(number(row, 1)?)) {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        scan().map_err(|error| HostError::new("reading tombstones", error))
+    }
+
     fn components(&self) -> &dyn Components {
         self
     }

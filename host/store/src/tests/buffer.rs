@@ -6,7 +6,7 @@ use std::sync::Arc;
 use aspen_core::change::{Cause, Change, ChangeSet};
 use aspen_core::ids::{LeaseId, Revision, Version};
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::state::{Header, Model, State};
+use aspen_core::state::{Header, Model, State, Tombstones};
 use aspen_core::sync::Mutex;
 use aspen_core::view::{Record, View};
 use futures::executor::block_on;
@@ -74,7 +74,19 @@ fn scan(view: &dyn View, range: &KeyRange, reverse: bool, limit: usize) -> Vec<(
     found
 }
 
+/// Returns all tombstones that a view has, newest first.
+fn tombstones(view: &dyn View) -> Vec<(Vec<u8>, Revision)> {
+    let mut found = vec![];
+    let mut visit = |key: &[u8], revision: Revision| {
+        found.push((key.to_vec(), revision));
+        true
+    };
+    view.scan_tombstones(&mut visit).unwrap();
+    found
+}
+
 fn check(view: &dyn View, model: &Model, range: &KeyRange, limit: usize) {
+    assert_eq!(tombstones(view), tombstones(model));
     for reverse in [false, true] {
         let expected = scan(model, range, reverse, limit);
         assert_eq!(scan(view, range, reverse, limit), expected, "{range:?} {reverse} {limit}");
@@ -309,6 +321,27 @@ fn storage_prefetch_sees_every_flush() {
 }
 
 #[test]
+fn storage_flush_moves_the_latest_tombstones_out_of_memory() {
+    let mut parts = open();
+    let mut model = Model::new();
+    let mut deleted = 0u64;
+    // The first flush has too many tombstones, and the second displaces stored ones.
+    for count in [Tombstones::STORED + 5, 7] {
+        for _ in 0..count {
+            deleted += 1;
+            let key = Key::new(deleted.to_be_bytes()).unwrap();
+            parts.state.add_tombstone(&key, Revision::new(deleted));
+            model.add_tombstone(&key, Revision::new(deleted));
+        }
+        assert!(parts.state.held_bytes() > 8 * count);
+        parts.flush();
+        assert_eq!(parts.state.held_bytes(), 0);
+        let stored = parts.reader.read(|view, _| Ok(tombstones(view))).unwrap();
+        assert!(stored == tombstones(&model), "{} tombstones", stored.len());
+    }
+}
+
+#[test]
 fn storage_batch_without_writes_leaves_no_memtable() {
     let Parts { mut state, _dir, .. } = open();
     state.commit().unwrap();
@@ -350,6 +383,8 @@ proptest! {
                     if state.get(&key).unwrap().is_some() {
                         state.remove(&key);
                         model.remove(&key);
+                        state.add_tombstone(&key, Revision::new(index));
+                        model.add_tombstone(&key, Revision::new(index));
                     }
                 }
                 Step::Batch => {

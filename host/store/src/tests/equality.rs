@@ -335,7 +335,7 @@ fn run_of_due_timer(model: &Model) -> Option<Command> {
     TimerQueue::first_run(model, model.header().clock).unwrap().map(Command::FireTimer)
 }
 
-/// Compares sessions, leases and tombstones, except for changes that are still to be stored.
+/// Compares sessions, leases and locks, except for changes that are still to be stored.
 async fn check_resident(reader: &StateReader, model: &Model) {
     let resident = reader.inspect(|_, resident, _| Ok(resident.clone())).await.unwrap();
     let stored = |mut resident: Resident| {
