@@ -99,6 +99,11 @@ impl WasmFunctions {
         self.pools.iter().map(InstancePool::reused).sum()
     }
 
+    /// Returns the size of the compiled code that is loaded, in bytes.
+    pub fn code_bytes(&self) -> u64 {
+        self.cache.code_bytes() as u64
+    }
+
     /// Returns the supported profiles.
     pub fn profiles(&self) -> Vec<ProfileId> {
         #[cfg(madsim)]

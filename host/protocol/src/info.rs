@@ -174,6 +174,9 @@ pub struct ReplicaStatus {
     /// The combined size of the state file, its write-ahead log and the change log segments, in
     /// bytes. Excludes memtables and the Raft log.
     pub bytes: u64,
+    /// The estimated memory of the replicated state that cannot be evicted, in bytes: sessions and
+    /// their outcomes, leases and their keys, locks, decisions and quotas. Excludes memtables.
+    pub resident_bytes: u64,
     /// Number of entries applied per second, over the last few seconds; rounded down.
     pub rate: u64,
     /// For an incoming snapshot, the number of bytes received so far and the total size.

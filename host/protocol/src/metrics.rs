@@ -53,6 +53,21 @@ pub struct MemoryUse {
     pub page_cache: u64,
     /// Recent Raft log entries.
     pub log_cache: u64,
+    /// The sum of [`ReplicaStatus::resident_bytes`].
+    pub state: u64,
+    /// Compiled components.
+    pub code: u64,
+    /// Live queries, open views, and the change sets that watches have decoded.
+    pub reads: u64,
+    /// Call logs, function metrics and the digests of recent entries.
+    pub diagnostics: u64,
+}
+
+impl MemoryUse {
+    /// Returns the memory that the node cannot evict, for which memtables and caches make way.
+    pub fn unevictable(&self) -> u64 {
+        self.state + self.code + self.reads + self.diagnostics
+    }
 }
 
 /// Metrics on a node's background work and conflicts.

@@ -276,10 +276,14 @@ impl Nodes {
                 ("record_cache", node.memory.record_cache),
                 ("page_cache", node.memory.page_cache),
                 ("log_cache", node.memory.log_cache),
+                ("state", node.memory.state),
+                ("code", node.memory.code),
+                ("reads", node.memory.reads),
+                ("diagnostics", node.memory.diagnostics),
             ];
             parts.map(|(part, bytes)| (with(of(node), "part", part), bytes as f64))
         };
-        let help = "Memory used by memtables and caches, in bytes; an upper bound for page caches.";
+        let help = "Estimated memory of each part, in bytes; an upper bound for page caches.";
         gauges(out, "memory_bytes", help, self.0.iter().flat_map(parts))
     }
 

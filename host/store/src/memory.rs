@@ -1,9 +1,10 @@
 //! [`MemoryBudget`]: divides a node's memory among its replicas' memtables and caches.
 //!
 //! Guarantees that their total does not grow with the number of shards, apart from small minimums.
-//! Memory that has no share, such as that of functions and leases, shrinks the shares once the
-//! process approaches its budget. The budget changes only when data is flushed or evicted, and
-//! never an outcome. Out of scope: backpressure (`apply/worker.rs`).
+//! Memory that cannot be evicted, such as that of sessions and leases, is subtracted from the
+//! budget before it is divided. Memory that is not measured, such as that of running functions,
+//! shrinks the shares once the process approaches its budget. The budget changes only when data is
+//! flushed or evicted, and never an outcome. Out of scope: backpressure (`apply/worker.rs`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,6 +33,9 @@ const PAGE_CACHE_PERCENT: u64 = 10;
 
 /// Percentage of the memory budget for recent log entries.
 const LOG_CACHE_PERCENT: u64 = 4;
+
+/// Percentage of the memory budget for the digests of recent entries.
+const DIGEST_PERCENT: u64 = 2;
 
 /// Resident memory, as a percentage of the budget, above which all shares shrink.
 const MEMORY_HIGH_PERCENT: u64 = 90;
@@ -70,6 +74,8 @@ pub struct MemoryBudget(Arc<Inner>);
 struct Inner {
     total: u64,
     resident: AtomicU64,
+    /// The measured memory that has no share.
+    unevictable: AtomicU64,
     /// The size of the shares, as a percentage of their normal size.
     scale: AtomicU64,
     replicas: AtomicU64,
@@ -94,6 +100,7 @@ impl MemoryBudget {
         Self(Arc::new(Inner {
             total,
             resident,
+            unevictable: AtomicU64::new(0),
             scale: 100.into(),
             replicas,
             records,
@@ -118,6 +125,14 @@ impl MemoryBudget {
             _ => scale,
         };
         if self.0.scale.swap(next, Relaxed) != next {
+            self.0.records.resize(self.share(RECORD_CACHE_PERCENT));
+        }
+    }
+
+    /// Shrinks or grows the shares so that they leave `bytes` for the memory that the node cannot
+    /// evict.
+    pub fn set_unevictable(&self, bytes: u64) {
+        if self.0.unevictable.swap(bytes, Relaxed) != bytes {
             self.0.records.resize(self.share(RECORD_CACHE_PERCENT));
         }
     }
@@ -178,6 +193,11 @@ impl MemoryBudget {
         LOG_CACHE_BYTES_MAX.min((self.share(LOG_CACHE_PERCENT) / self.replicas()) as usize)
     }
 
+    /// Returns the memory for each replica's digests. It does not shrink under pressure.
+    pub(crate) fn digest_limit(&self) -> usize {
+        (self.0.total / 100 * DIGEST_PERCENT / self.replicas()) as usize
+    }
+
     /// Returns the size of one read of a replica's log. All replicas may be catching up at once.
     pub(crate) fn log_chunk_limit(&self) -> usize {
         self.log_cache_limit().clamp(LOG_CHUNK_BYTES_MIN, LOG_CHUNK_BYTES_MAX)
@@ -212,7 +232,11 @@ impl MemoryBudget {
     }
 
     fn share(&self, percent: u64) -> u64 {
-        self.0.total / 10_000 * percent * self.0.scale.load(Relaxed)
+        let total = self.0.total;
+        let scaled = total / 100 * self.0.scale.load(Relaxed);
+        let evictable = total.saturating_sub(self.0.unevictable.load(Relaxed));
+        let divided = scaled.min(evictable).max(total / 100 * SHARE_PERCENT_MIN);
+        divided / 100 * percent
     }
 
     fn replicas(&self) -> u64 {
@@ -253,6 +277,18 @@ mod tests {
             assert!((50..=70).contains(&percent), "{shards} shards: {percent}%");
             assert!(shards * memory.log_chunk_limit() <= 16 << 20, "{shards} shards");
         }
+    }
+
+    #[test]
+    fn shares_make_way_for_unevictable_memory() {
+        let memory = MemoryBudget::new(MEMORY_BYTES_MIN);
+        let normal = allotted(&memory);
+        memory.set_unevictable(memory.total() / 2);
+        assert!(allotted(&memory).abs_diff(normal / 2) < 4 << 20, "{}", allotted(&memory));
+        memory.set_unevictable(2 * memory.total());
+        assert!((normal / 20..normal / 5).contains(&allotted(&memory)), "a minimum remains");
+        memory.set_unevictable(0);
+        assert!(allotted(&memory).abs_diff(normal) < 1 << 20);
     }
 
     #[test]

@@ -17,6 +17,7 @@ mod key_value_store;
 mod live;
 mod logs;
 mod members;
+mod memory;
 mod names;
 mod outcomes;
 mod paths;

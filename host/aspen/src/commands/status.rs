@@ -3,8 +3,8 @@
 //! ```text
 //! n2 (127.0.0.1:4002) is unreachable: ...
 //!
-//! node  state        leaders  replicas  applied/s     size
-//! n1    up                 3         8        120  1.2 MiB
+//! node  state        leaders  replicas  applied/s     size  in memory
+//! n1    up                 3         8        120  1.2 MiB     14 KiB
 //! n2    unreachable
 //!
 //! shard  leader  term    applied  applied/s       size      keys  digest            replicas
@@ -165,7 +165,7 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
         print_line(&diagnosis.healthy_summary())?;
     }
     problems.iter().try_for_each(|problem| print_line(problem))?;
-    let mut table = Table::new("node, state, >leaders, >replicas, >applied/s, >size");
+    let mut table = Table::new("node, state, >leaders, >replicas, >applied/s, >size, >in memory");
     let mut rows: Vec<_> = nodes.iter().map(|node| (node.node, Some(node))).collect();
     rows.extend(diagnosis.unresponsive().into_iter().map(|node| (node, None)));
     rows.sort_by_key(|(node, _)| *node);
@@ -245,7 +245,16 @@ fn add_node(table: &mut Table, status: &NodeStatus) {
     let state = if failed > 0 { format!("{failed} FAILED") } else { "up".into() };
     let rate = sum(|shard| shard.rate);
     let bytes = sum(|shard| shard.bytes);
-    table.row(&[&status.node, &state, &leads, &status.shards.len(), &rate, &size(bytes)]);
+    let resident = size(sum(|shard| shard.resident_bytes));
+    table.row(&[
+        &status.node,
+        &state,
+        &leads,
+        &status.shards.len(),
+        &rate,
+        &size(bytes),
+        &resident,
+    ]);
 }
 
 /// Lists a shard's replicas, and marks those that have failed or do not vote.
@@ -316,6 +325,7 @@ fn replica_json(
         "failed": shard.failed, "warning": shard.warning,
         "replicas": shard.replicas.iter().map(replica).collect::<Vec<_>>(),
         "bytes": shard.bytes, "rate": shard.rate, "profile": shard.profile.get(),
+        "resident_bytes": shard.resident_bytes,
         "receiving": shard.receiving.map(|(has, all)| json!({ "bytes": has, "of": all })),
     })
 }

@@ -20,6 +20,9 @@ use crate::ids::{
 };
 use crate::limits::{CALL_LOG_BYTES_MAX, FUNCTIONS_COUNTED_MAX};
 
+/// Approximate memory of one function's metrics, most of which is in three histograms.
+const STATISTICS_BYTES: usize = 2 << 10;
+
 /// A record of a call that logged something or faulted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallRecord {
@@ -161,6 +164,11 @@ impl CallLog {
         latest
             .find(|(request, _)| request.as_ref().is_some_and(is_wanted))
             .map(|(_, note)| note.clone())
+    }
+
+    /// Estimates the memory of the records and the metrics, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes + self.functions.len() * STATISTICS_BYTES
     }
 
     /// Returns per-function metrics, sorted by component and function.

@@ -154,6 +154,11 @@ impl ChangeLog {
         self.horizon
     }
 
+    /// Estimates the memory of this metadata, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.parts.len() * size_of::<Part>() + 2 * self.buckets.len() * size_of::<(Owner, Bucket)>()
+    }
+
     /// Returns the change log's retention, horizon and size.
     pub fn status(&self) -> ChangeLogStatus {
         ChangeLogStatus {

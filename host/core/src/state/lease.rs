@@ -46,6 +46,13 @@ const UNKNOWN: Timestamp = Timestamp::new(2 * HIDDEN - 1);
 /// The lowest id of a lease that clients refer to.
 const FIRST_SHARED: LeaseId = LeaseId::NONE.on(ShardId::new(0));
 
+/// Approximate memory of a lease without its keys. The nodes of its B-trees are about half full.
+const LEASE_OVERHEAD_BYTES: usize = 176;
+
+/// Approximate memory of an attached key, in addition to its length. Replicas must agree on this,
+/// because [`crate::limits::LEASED_KEYS_BYTES_MAX`] includes it.
+const KEY_OVERHEAD_BYTES: usize = 96;
+
 /// The leases of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leases {
@@ -55,6 +62,7 @@ pub struct Leases {
     /// eleven keys, although most leases have only one.
     attached: BTreeSet<(LeaseId, Key)>,
     held: Ledger,
+    key_bytes: KeyBytes,
     changed: LeaseChanges,
 }
 
@@ -63,6 +71,35 @@ struct Lease {
     image: LeaseImage,
     /// The number of keys attached to the lease.
     keys: usize,
+    /// The memory of those keys.
+    key_bytes: usize,
+}
+
+/// The memory of the attached keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct KeyBytes {
+    /// The keys with a TTL.
+    private: usize,
+    /// The other keys, by the owner of their lease.
+    shared: Ledger,
+}
+
+impl KeyBytes {
+    fn add(&mut self, lease: &LeaseImage, bytes: usize) {
+        if lease.is_private {
+            self.private += bytes;
+        } else {
+            self.shared.add(lease.owner, bytes);
+        }
+    }
+
+    fn remove(&mut self, lease: &LeaseImage, bytes: usize) {
+        if lease.is_private {
+            self.private -= bytes;
+        } else {
+            self.shared.remove(lease.owner, bytes);
+        }
+    }
 }
 
 /// A lease without its keys, as it is stored.
@@ -101,7 +138,7 @@ impl Leases {
     /// Adds a lease. The caller must have checked that the lease limit has not been reached.
     pub fn grant(&mut self, image: LeaseImage) {
         assert!(self.has_capacity_for(1), "more than {LEASES_MAX} leases");
-        let before = self.by_id.insert(image.lease, Lease { image, keys: 0 });
+        let before = self.by_id.insert(image.lease, Lease { image, keys: 0, key_bytes: 0 });
         assert!(before.is_none(), "lease {} granted twice", image.lease);
         self.by_due.insert((image.due, image.lease));
         self.held.add(image.owner, 1);
@@ -111,6 +148,27 @@ impl Leases {
     /// Returns the number of leases per owner.
     pub fn held(&self) -> &Ledger {
         &self.held
+    }
+
+    /// Returns the memory that `key` uses while it is attached to a lease, in bytes.
+    pub fn bytes_of_key(key: &Key) -> usize {
+        key.as_bytes().len() + KEY_OVERHEAD_BYTES
+    }
+
+    /// Returns the memory of the keys that are attached to each owner's shared leases.
+    pub fn shared_key_bytes(&self) -> &Ledger {
+        &self.key_bytes.shared
+    }
+
+    /// Estimates the memory of the leases and their keys, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let KeyBytes { private, shared } = &self.key_bytes;
+        self.by_id.len() * LEASE_OVERHEAD_BYTES + private + shared.total()
+    }
+
+    /// Estimates the memory of the pending changes, in bytes.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        2 * self.changed.len() * size_of::<(LeaseId, Option<LeaseImage>)>()
     }
 
     /// Sets all leases of `owner` to expire at `now`. They are then removed in batches of bounded
@@ -163,6 +221,8 @@ impl Leases {
         self.set_due(image.lease, image.due.after(HIDDEN));
         let held = self.by_id.get_mut(&image.lease).expect("it has just been reserved");
         let stored = LeaseImage { due: held.image.due, ..image };
+        self.key_bytes.remove(&held.image, held.key_bytes);
+        self.key_bytes.add(&stored, held.key_bytes);
         self.held.remove(std::mem::replace(&mut held.image, stored).owner, 1);
         self.held.add(image.owner, 1);
         self.changed.insert(image.lease, Some(stored));
@@ -260,13 +320,23 @@ impl Leases {
     /// Attaches a key, which must not be attached to another lease.
     pub fn attach(&mut self, lease: LeaseId, key: &Key) {
         let held = self.by_id.get_mut(&lease).expect("the caller has checked that it exists");
-        held.keys += usize::from(self.attached.insert((lease, key.clone())));
+        if self.attached.insert((lease, key.clone())) {
+            let bytes = Self::bytes_of_key(key);
+            held.keys += 1;
+            held.key_bytes += bytes;
+            self.key_bytes.add(&held.image, bytes);
+        }
     }
 
     /// Detaches a key; a private lease is removed with its key.
     pub fn detach(&mut self, lease: LeaseId, key: &Key) {
         let Some(held) = self.by_id.get_mut(&lease) else { return };
-        held.keys -= usize::from(self.attached.remove(&(lease, key.clone())));
+        if self.attached.remove(&(lease, key.clone())) {
+            let bytes = Self::bytes_of_key(key);
+            held.keys -= 1;
+            held.key_bytes -= bytes;
+            self.key_bytes.remove(&held.image, bytes);
+        }
         if held.image.is_private {
             self.end(lease);
         }
@@ -277,6 +347,7 @@ impl Leases {
         let Some(held) = self.by_id.remove(&lease) else { return vec![] };
         self.by_due.remove(&(held.image.due, lease));
         self.held.remove(held.image.owner, 1);
+        self.key_bytes.remove(&held.image, held.key_bytes);
         self.changed.insert(lease, None);
         let keys: Vec<Key> = self.keys(lease).cloned().collect();
         for key in &keys {
@@ -314,7 +385,7 @@ impl Leases {
     pub fn restore(&mut self, image: LeaseImage) {
         self.held.add(image.owner, 1);
         self.by_due.insert((image.due, image.lease));
-        self.by_id.insert(image.lease, Lease { image, keys: 0 });
+        self.by_id.insert(image.lease, Lease { image, keys: 0, key_bytes: 0 });
     }
 
     /// Checks invariants after an entry. `attached` lists the keys whose records have a lease.
@@ -324,6 +395,11 @@ impl Leases {
         let due: BTreeSet<_> = self.by_id.iter().map(|(id, l)| (l.image.due, *id)).collect();
         assert_eq!(due, self.by_due);
         assert_eq!(self.held.total(), self.by_id.len());
+        let mut key_bytes = KeyBytes::default();
+        for (id, key) in &self.attached {
+            key_bytes.add(&self.by_id[id].image, Self::bytes_of_key(key));
+        }
+        assert_eq!(key_bytes, self.key_bytes);
         for (id, lease) in &self.by_id {
             assert_eq!(lease.keys, self.keys(*id).count(), "{id}: number of keys");
             assert!(!lease.image.is_private || lease.keys == 1, "{id} has no keys left");

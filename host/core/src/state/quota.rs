@@ -99,6 +99,8 @@ impl NextUsage {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quotas {
     by_prefix: BTreeMap<Bytes, Quota>,
+    /// The total length of the prefixes.
+    prefix_bytes: usize,
     /// The prefixes of the quotas whose initial usage is still being computed.
     uncounted: BTreeSet<Bytes>,
     changed: BTreeSet<Bytes>,
@@ -300,7 +302,10 @@ impl Quotas {
     /// Removes the quota of a prefix, if there is one.
     pub(crate) fn remove(&mut self, prefix: &[u8]) {
         self.uncounted.remove(prefix);
-        self.changed.extend(self.by_prefix.remove_entry(prefix).map(|(prefix, _)| prefix));
+        if let Some((prefix, _)) = self.by_prefix.remove_entry(prefix) {
+            self.prefix_bytes -= prefix.len();
+            self.changed.insert(prefix);
+        }
     }
 
     /// Updates quota usage for a write, given the key's old and new values.
@@ -391,6 +396,12 @@ impl Quotas {
         Ok(None)
     }
 
+    /// Estimates the memory of the quotas, in bytes. The map's nodes are about half full, and it
+    /// has each prefix twice.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        2 * (self.by_prefix.len() * size_of::<(Bytes, Quota)>() + self.prefix_bytes)
+    }
+
     /// Takes the pending changes by prefix; `None` marks a removed quota.
     pub fn take_changes(&mut self) -> Vec<(Bytes, Option<Quota>)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
@@ -404,6 +415,9 @@ impl Quotas {
             Some(_) => self.uncounted.insert(prefix.clone()),
             None => self.uncounted.remove(&prefix),
         };
-        self.by_prefix.insert(prefix, quota);
+        let length = prefix.len();
+        if self.by_prefix.insert(prefix, quota).is_none() {
+            self.prefix_bytes += length;
+        }
     }
 }

@@ -61,6 +61,24 @@ impl Resident {
         }
     }
 
+    /// Estimates the memory that the parts use, in bytes, without their pending changes. Replicas
+    /// with equal states have equal estimates. Uses running totals, because it runs for each batch.
+    pub fn memory_bytes(&self) -> usize {
+        let Resident { sessions, leases, tombstones: _, locks, uploads, change_log, quotas } = self;
+        sessions.memory_bytes()
+            + leases.memory_bytes()
+            + locks.memory_bytes()
+            + uploads.memory_bytes()
+            + change_log.memory_bytes()
+            + quotas.memory_bytes()
+    }
+
+    /// Estimates the memory that [`Self::take_changes`] would release, in bytes. The other parts
+    /// have few changes.
+    pub fn pending_bytes(&self) -> usize {
+        self.sessions.pending_bytes() + self.leases.pending_bytes() + self.locks.pending_bytes()
+    }
+
     /// Returns the entry time at which the next [`crate::entry::Command::Tick`] is due.
     pub fn next_due(&self) -> Option<Timestamp> {
         let Resident { leases, uploads, change_log, quotas, .. } = self;

@@ -29,6 +29,9 @@ use crate::limits::{
     SESSION_BYTES_MAX, SESSION_IDLE_MS, SESSION_WINDOW, SESSIONS_BYTES_MAX, SESSIONS_MAX,
 };
 
+/// Approximate memory of a session without its outcomes, including its entries in the indexes.
+const SESSION_OVERHEAD_BYTES: usize = 320;
+
 /// The sessions of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
@@ -36,6 +39,8 @@ pub struct Sessions {
     by_age: BTreeSet<(Timestamp, SessionId, Owner)>,
     held: Ledger,
     bytes: Ledger,
+    /// The number of cached outcomes in all sessions.
+    outcomes: usize,
     touched: BTreeSet<SessionId>,
     changes: Vec<SessionChange>,
 }
@@ -168,6 +173,7 @@ impl Sessions {
         debug_assert!(sequence > session.floor, "the request was checked to be new");
         let owner = session.owner;
         let bytes_before = session.bytes;
+        self.outcomes -= session.outcomes.len();
         if session.used != now {
             self.by_age.remove(&(session.used, id, owner));
             self.by_age.insert((now, id, owner));
@@ -189,6 +195,7 @@ impl Sessions {
             let discarded = std::mem::take(&mut largest.encoded);
             session.bytes -= discarded.len();
         }
+        self.outcomes += session.outcomes.len();
         self.bytes.add(owner, session.bytes.saturating_sub(bytes_before));
         self.bytes.remove(owner, bytes_before.saturating_sub(session.bytes));
         self.touched.insert(id);
@@ -210,6 +217,18 @@ impl Sessions {
 
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
+    }
+
+    /// Estimates the memory of the sessions and their outcomes, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.by_id.len() * SESSION_OVERHEAD_BYTES
+            + self.outcomes * size_of::<KeptOutcome>()
+            + self.bytes.total()
+    }
+
+    /// Estimates the memory of the pending changes, in bytes.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        (self.changes.len() + self.touched.len()) * size_of::<SessionChange>()
     }
 
     /// Takes the pending changes, in the order in which to persist them.
@@ -242,7 +261,9 @@ impl Sessions {
     pub fn restore_outcome(&mut self, session: SessionId, sequence: u64, outcome: Bytes) {
         if let Some(session) = self.by_id.get_mut(&session).filter(|s| sequence > s.floor) {
             self.bytes.remove(session.owner, session.bytes);
+            self.outcomes -= session.outcomes.len();
             session.insert(KeptOutcome { sequence, encoded: outcome[..].into(), is_stored: true });
+            self.outcomes += session.outcomes.len();
             self.bytes.add(session.owner, session.bytes);
         }
     }
@@ -252,6 +273,7 @@ impl Sessions {
             self.by_age.remove(&(session.used, id, session.owner));
             self.held.remove(session.owner, 1);
             self.bytes.remove(session.owner, session.bytes);
+            self.outcomes -= session.outcomes.len();
             self.changes.push(SessionChange::Closed(id));
         }
     }
@@ -375,6 +397,18 @@ mod tests {
             RequestStatus::Repeat(_)
         ));
         assert_eq!(sessions.status(&request(6, 0), &Caller::LOCAL), RequestStatus::New);
+    }
+
+    #[test]
+    fn memory_is_counted_until_outcomes_are_acknowledged_or_the_session_closes() {
+        let mut sessions = open();
+        let one = 100 + size_of::<KeptOutcome>();
+        for (sequence, acknowledged, kept) in [(1, 0, 1), (2, 0, 2), (3, 3, 1)] {
+            sessions.keep(&request(sequence, acknowledged), Timestamp::new(1), vec![0; 100].into());
+            assert_eq!(sessions.memory_bytes(), SESSION_OVERHEAD_BYTES + kept * one);
+        }
+        sessions.release(Owner::ADMIN);
+        assert_eq!(sessions.memory_bytes(), 0);
     }
 
     #[test]

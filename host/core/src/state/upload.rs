@@ -140,6 +140,12 @@ impl Uploads {
         self.uploads.values().map(UploadParts::due).min()
     }
 
+    /// Estimates the memory of the metadata, in bytes. The parts are on disk.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.uploads.len() * size_of::<(UploadId, UploadParts)>()
+            + self.uploads.values().map(|staged| size_of_val(&staged.parts[..])).sum::<usize>()
+    }
+
     /// Takes the changes since the last call; `None` marks a removed upload.
     pub fn take_changes(&mut self) -> Vec<(UploadId, Option<UploadParts>)> {
         let changed = std::mem::take(&mut self.changed).into_iter();

@@ -31,6 +31,9 @@ use crate::two_phase::decision::Decision;
 use crate::two_phase::lock_set::LockSet;
 use crate::two_phase::prepare::{Part, PartVote};
 
+/// Approximate memory of a prepare or a decision without its contents, including its index entries.
+const ATTEMPT_OVERHEAD_BYTES: usize = 256;
+
 /// The locks of a shard, and the decisions of the transactions that it coordinates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Locks {
@@ -40,6 +43,8 @@ pub struct Locks {
     bytes: Ledger,
     leases: Ledger,
     decided: BTreeMap<TxnId, Decision>,
+    /// The memory of `decided`.
+    decided_bytes: usize,
     /// The aborted attempts in `decided`, which expire by age.
     aborted: BTreeSet<TxnId>,
     changed: BTreeSet<TxnId>,
@@ -271,7 +276,7 @@ impl Locks {
     /// Discards a commit decision that every shard has applied. Abort decisions are retained; see
     /// [`Self::expire`].
     pub fn forget(&mut self, txn: &TxnId) {
-        if !self.aborted.contains(txn) && self.decided.remove(txn).is_some() {
+        if !self.aborted.contains(txn) && self.remove_decision(txn) {
             self.changed.insert(*txn);
         }
     }
@@ -287,9 +292,20 @@ impl Locks {
             && Self::is_too_old(&oldest, now)
         {
             self.aborted.remove(&oldest);
-            self.decided.remove(&oldest);
+            self.remove_decision(&oldest);
             self.changed.insert(oldest);
         }
+    }
+
+    /// Estimates the memory of the prepares and decisions, in bytes. A decoded prepare is about
+    /// twice as large as an encoded one.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.prepared.len() * ATTEMPT_OVERHEAD_BYTES + 2 * self.bytes.total() + self.decided_bytes
+    }
+
+    /// Estimates the memory of the pending changes, in bytes.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        2 * self.changed.len() * size_of::<TxnId>()
     }
 
     /// Takes the changes since the last call, oldest attempt first.
@@ -316,6 +332,25 @@ impl Locks {
         if decision == Decision::Abort {
             self.aborted.insert(txn);
         }
+        self.remove_decision(&txn);
+        self.decided_bytes += decision_bytes(&decision);
         self.decided.insert(txn, decision);
+    }
+
+    /// Returns true if the attempt had a decision.
+    fn remove_decision(&mut self, txn: &TxnId) -> bool {
+        let Some(decision) = self.decided.remove(txn) else { return false };
+        self.decided_bytes -= decision_bytes(&decision);
+        true
+    }
+}
+
+/// Estimates the memory of a decision, in bytes.
+fn decision_bytes(decision: &Decision) -> usize {
+    match decision {
+        Decision::Commit { branches, prepare_ids, .. } => {
+            ATTEMPT_OVERHEAD_BYTES + size_of_val(&branches[..]) + size_of_val(&prepare_ids[..])
+        }
+        Decision::Abort => ATTEMPT_OVERHEAD_BYTES,
     }
 }

@@ -100,6 +100,11 @@ impl Cache {
         }
     }
 
+    /// Returns the size of the cached components' code, in bytes.
+    pub(crate) fn code_bytes(&self) -> usize {
+        self.shared.slots.lock().slots.values().map(Slot::code_bytes).sum()
+    }
+
     /// Returns the compilers for both component classes.
     pub(crate) fn compilers(&self) -> &Compilers {
         &self.shared.compilers
@@ -207,6 +212,13 @@ impl Drop for Claim<'_> {
 }
 
 impl Slot {
+    fn code_bytes(&self) -> usize {
+        match self {
+            Slot::Done { compiled: Some(ready), .. } => ready.code_bytes,
+            _ => 0,
+        }
+    }
+
     fn weight(&self) -> usize {
         match self {
             Slot::Done { compiled: Some(ready), .. } if ready.class == Class::Large => LARGE_WEIGHT,

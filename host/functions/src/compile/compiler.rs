@@ -33,6 +33,8 @@ const LOCK_WAIT: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(90
 /// A component that is ready for calls.
 pub(crate) struct ReadyComponent {
     pub class: Class,
+    /// The size of the compiled code and its data.
+    pub code_bytes: usize,
     /// The linked component, ready to instantiate.
     pub instance: InstancePre<CallData>,
     /// The fuel cost of instantiation, excluding executed instructions.
@@ -131,8 +133,10 @@ impl Compiler {
         let functions = functions.filter_map(function).collect();
         let tables =
             (!tables.is_empty()).then(|| tables.into_iter().map(DeclaredTable::new).collect());
+        let image = component.image_range();
         Ok(Some(ReadyComponent {
             class,
+            code_bytes: image.end.addr() - image.start.addr(),
             instance,
             instance_fuel,
             reusable,

@@ -123,6 +123,11 @@ impl LiveQueries {
         }
     }
 
+    /// Estimates the memory of the read sets and results, in bytes.
+    pub fn memory_bytes(&self) -> u64 {
+        (self.memory.held().total() * LIVE_SLOT_BYTES) as u64
+    }
+
     /// Returns the caller's own series if it exists or is required, and otherwise the shared one.
     fn find(&self, poll: &Poll<'_>, is_private: bool) -> Arc<Series> {
         let Query { shard, call, cross_shard, .. } = &poll.query;

@@ -12,13 +12,15 @@ use aspen_core::function::FunctionStatistics;
 use aspen_core::ids::{ComponentHash, Name, ShardId};
 use aspen_core::state::TimerHealth;
 use aspen_protocol::{
-    ClientUsage, ErrorReply, MemoryUse, NodeActivity, NodeMetrics, Request, RequestKind, Response,
+    ClientUsage, ErrorReply, NodeActivity, NodeMetrics, Request, RequestKind, Response,
 };
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::access::Grants;
 use crate::limits::{CLIENTS_MEASURED_MAX, REQUEST_ROUND_TRIPS};
+use crate::live::LiveQueries;
+use crate::monitoring::memory::memory_use;
 use crate::monitoring::recorder::RequestRecorder;
 use crate::monitoring::status::disk_use;
 use crate::reads::WatchLag;
@@ -38,6 +40,7 @@ pub async fn metrics(
     recorder: &RequestRecorder,
     grants: &Grants,
     watch_lag: &WatchLag,
+    live: &LiveQueries,
 ) -> NodeMetrics {
     let activity = activity(node).await;
     let components = components(node).await;
@@ -48,7 +51,7 @@ pub async fn metrics(
         clock_ahead_ms: node.clock().off_ms().unwrap_or(0),
         timing: node.timing().status(),
         disk: disk_use(node),
-        memory: memory_use(node),
+        memory: memory_use(node, live),
         replicas: node.replicas().map(|replica| replica.status()).collect(),
         requests: recorder.all(),
         log_commits: node.opener().log.commits(),
@@ -60,18 +63,6 @@ pub async fn metrics(
             watch_lag: watch_lag.histogram().clone(),
             ..activity
         },
-    }
-}
-
-fn memory_use(node: &LocalNode) -> MemoryUse {
-    let memory = &node.opener().memory;
-    MemoryUse {
-        budget: memory.total(),
-        resident: memory.resident(),
-        memtables: node.replicas().map(|replica| replica.reader.memtable_bytes()).sum(),
-        record_cache: memory.record_cache_bytes(),
-        page_cache: memory.page_cache_bytes(),
-        log_cache: node.opener().log.cache_bytes(),
     }
 }
 

@@ -46,7 +46,8 @@ pub struct Features {
 impl Features {
     /// Collects the metrics of all features.
     pub async fn metrics(&self) -> NodeMetrics {
-        monitoring::metrics(&self.node, &self.recorder, &self.access.grants, &self.watch_lag).await
+        let Self { node, recorder, access, watch_lag, live, .. } = self;
+        monitoring::metrics(node, recorder, &access.grants, watch_lag, live).await
     }
 }
 

@@ -438,6 +438,7 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(cross_shard::sweep(weak(), attempts.clone()));
     tasks.spawn(replication::check_digests(weak(), timing.digest_check));
     tasks.spawn(monitoring::sample_rates(weak()));
+    tasks.spawn(monitoring::charge_memory(weak(), Arc::downgrade(&features.live)));
     tasks.spawn(replication::track_freshness(weak()));
     tasks.spawn(replication::monitor_space(weak()));
     tasks.spawn(replication::limit_log_sizes(weak()));

@@ -151,6 +151,12 @@ impl OpenViews {
         self.inner().views.len()
     }
 
+    /// Estimates the memory that only the open views retain, in bytes.
+    pub fn memory_bytes(&self) -> u64 {
+        let views: Vec<_> = self.inner().views.values().map(|open| open.view.clone()).collect();
+        PinnedView::memory_bytes(&views)
+    }
+
     /// Stores a view unless it has already been closed. If a duplicate step pins the view again,
     /// the original is kept, because other nodes may already rely on it.
     pub fn insert(

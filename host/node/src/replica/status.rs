@@ -49,6 +49,7 @@ impl Replica {
             warning: self.warning.lock().clone(),
             replicas,
             bytes: self.reader.bytes(),
+            resident_bytes: state.resident_bytes,
             rate: self.rate.per_second(Instant::now(), self.reader.applied_entries()),
             receiving: self.incoming.progress.get(),
             profile: state.header.profile,

@@ -16,7 +16,9 @@ use aspen_node::WAITS_FOR_SNAPSHOT;
 use aspen_protocol::{ReplicaStatus, SpaceStatus, exact_time};
 use aspen_store::is_disk_full;
 
-use super::checkup::{Checkup, background_problems, few_nodes, old_profiles, versions};
+use super::checkup::{
+    Checkup, background_problems, few_nodes, large_state, old_profiles, versions,
+};
 use super::diagnosis::{Diagnosis, names};
 use super::{timing, zones};
 
@@ -73,6 +75,7 @@ const CHECKS: &[Check] = &[
     Check::Doctor(|checkup| checkup.disconnected.clone()),
     Check::Doctor(background_problems),
     Check::Doctor(|checkup| checkup.outdated_aliases.clone()),
+    Check::Advice(|checkup| checkup.metrics.iter().filter_map(large_state).collect()),
     Check::Advice(few_nodes),
     Check::Advice(|checkup| checkup.principals.clone()),
     Check::Advice(|checkup| checkup.paused.clone()),

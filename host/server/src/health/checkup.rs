@@ -9,7 +9,7 @@ use std::time::Duration;
 use aspen_client::tables::{Job, TableErrorKind};
 use aspen_client::{Client, Error, ErrorKind, Profiles, TimerFilter, TimerState, Timestamp};
 use aspen_core::access::{AccessList, Permission, Principal};
-use aspen_protocol::{NodeMetrics, exact_time};
+use aspen_protocol::{MemoryUse, NodeMetrics, exact_time};
 use tokio::time::sleep;
 
 use super::diagnosis::Diagnosis;
@@ -24,6 +24,10 @@ const TIMERS_EXAMINED_MAX: usize = 1000;
 
 /// How long a job or a due timer may make no progress: five minutes, as in the alert rules.
 const STALLED_MS: u64 = 300_000;
+
+/// The percentage of a node's memory budget that replicated state may use. The node's code and
+/// connections take up to half of a small budget, and a verification copies the state.
+const STATE_MEMORY_PERCENT_MAX: u64 = 50;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -162,6 +166,21 @@ fn paused_line(kind: &str, found: Result<Vec<String>, Error>) -> Option<String> 
     Some(format!("paused {kind}: {}; resume them with `aspen cluster unpause`", paused.join(", ")))
 }
 
+/// Returns advice if the state that a node must keep in memory does not fit its budget.
+pub(super) fn large_state(node: &NodeMetrics) -> Option<String> {
+    let MemoryUse { budget, state, .. } = node.memory;
+    if state <= budget / 100 * STATE_MEMORY_PERCENT_MAX {
+        return None;
+    }
+    Some(format!(
+        "{} needs {} MiB of its memory budget of {} MiB for leases, TTLs, sessions and locks, \
+         which it cannot evict: raise `--memory`, add nodes, or see `aspen auth holdings`",
+        node.node,
+        state >> 20,
+        budget >> 20
+    ))
+}
+
 pub(super) fn few_nodes(checkup: &Checkup<'_>) -> Vec<String> {
     match checkup.diagnosis.info.placement.nodes.len() {
         1 => vec!["a single node has no redundancy: add two more nodes".into()],
@@ -248,6 +267,17 @@ mod tests {
         assert!(reported.len() == 1 && reported[0].starts_with("soon expires at"), "{reported:?}");
         assert!(principals(1, &list, Timestamp::new(now.get() + 9 * DAY_MS)).is_empty());
         assert_eq!(principals(0, &AccessList::default(), now).len(), 1);
+    }
+
+    #[test]
+    fn state_that_crowds_the_memory_budget_is_reported() {
+        let advice = |state_mib: u64| {
+            let state = state_mib << 20;
+            let memory = MemoryUse { budget: 400 << 20, state, ..MemoryUse::default() };
+            large_state(&NodeMetrics { memory, ..NodeMetrics::default() })
+        };
+        assert_eq!(advice(200), None);
+        assert!(advice(201).unwrap().contains("needs 201 MiB of its memory budget of 400 MiB"));
     }
 
     #[test]

@@ -177,7 +177,8 @@ impl BufferedState {
 
     /// Returns the memory of the writes and change sets that no flush or spill has taken.
     pub fn held_bytes(&self) -> usize {
-        self.bytes.writes - self.bytes.replaced + self.unspilled_bytes()
+        let writes = self.bytes.writes - self.bytes.replaced;
+        writes + self.resident.pending_bytes() + self.unspilled_bytes()
     }
 
     /// Records the duration of a call, which recovery would have to run again.

@@ -69,6 +69,8 @@ pub struct Status {
     pub next_due: Option<Timestamp>,
     /// The range of changes that the change log retains.
     pub change_log: ChangeLogStatus,
+    /// The estimated memory of the [`Resident`] state, in bytes.
+    pub resident_bytes: u64,
     /// The reason that the replica stopped applying entries, or `None` if it has not failed.
     pub failed: Option<String>,
 }
@@ -78,7 +80,16 @@ impl LiveState {
     pub fn new(state: &SqliteState, snapshot: Option<LogId>, memory: &MemoryBudget) -> Self {
         let (Progress { header, applied }, next_due) = (state.progress, state.resident.next_due());
         let change_log = state.resident.change_log.status();
-        let status = Status { header, applied, snapshot, next_due, change_log, failed: None };
+        let resident_bytes = state.resident.memory_bytes() as u64;
+        let status = Status {
+            header,
+            applied,
+            snapshot,
+            next_due,
+            change_log,
+            resident_bytes,
+            failed: None,
+        };
         let start = |applied: LogId| DigestRing::starting(applied.index, header.digest);
         let digests = applied.map(start).unwrap_or_default();
         let changes = ChangeTail::new(header.clock);
@@ -139,7 +150,8 @@ impl LiveState {
         assert!(progress.applied >= before.applied, "the applied entry moved backward");
         assert!(progress.header.revision >= before.header.revision, "the revision decreased");
         self.changes.extend(changes);
-        digests.for_each(|(index, digest)| self.digests.push(index, digest));
+        let digest_limit = self.memory.digest_limit();
+        digests.for_each(|(index, digest)| self.digests.push(index, digest, digest_limit));
         self.status.header = progress.header;
         self.status.applied = progress.applied;
         if !resident.locks.is_as_in(&self.locks) {
@@ -147,6 +159,7 @@ impl LiveState {
         }
         self.status.next_due = resident.next_due();
         self.status.change_log = resident.change_log.status();
+        self.status.resident_bytes = resident.memory_bytes() as u64;
         self.memtables.push(batch, self.immutable)
     }
 

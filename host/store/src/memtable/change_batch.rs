@@ -6,7 +6,7 @@
 
 use std::sync::OnceLock;
 
-use aspen_core::change::{Cause, ChangeSet};
+use aspen_core::change::{Cause, Change, ChangeSet};
 use aspen_core::codec::{CodecError, append, take};
 use aspen_core::ids::{Revision, Timestamp};
 
@@ -27,6 +27,8 @@ pub struct ChangeBatch {
     /// follow the changes.
     encoded: Vec<u8>,
     decoded: OnceLock<Vec<ChangeSet>>,
+    /// The size of the decoded change sets, without their keys and values.
+    struct_bytes: usize,
 }
 
 impl ChangeBatch {
@@ -35,6 +37,7 @@ impl ChangeBatch {
         if self.encoded.is_empty() {
             self.first = set.previous().next();
         }
+        self.struct_bytes += size_of::<ChangeSet>() + set.changes.len() * size_of::<Change>();
         let is_next = set.revision == self.last.next();
         (self.last, self.latest) = (set.revision, self.latest.max(set.time));
         let is_same = |(time, cause): &(_, _)| *time == set.time && is_similar(cause, &set.cause);
@@ -69,6 +72,11 @@ impl ChangeBatch {
     /// Returns the change sets.
     pub fn sets(&self) -> &[ChangeSet] {
         self.decoded.get_or_init(|| Self::decode(&self.encoded).expect("`push` encoded the batch"))
+    }
+
+    /// Estimates the memory of the decoded change sets, which is 0 until they are read.
+    pub fn decoded_bytes(&self) -> usize {
+        self.decoded.get().map_or(0, |_| self.struct_bytes + self.encoded.len())
     }
 
     /// Decodes one or more concatenated batches.
@@ -128,7 +136,9 @@ mod tests {
         let sets = Vec::from_iter((1..=200).map(set));
         let mut batch = ChangeBatch::default();
         sets.iter().for_each(|set| batch.push(set));
+        assert_eq!(batch.decoded_bytes(), 0);
         assert_eq!(batch.sets(), sets);
+        assert!(batch.decoded_bytes() > size_of_val(&sets[..]));
         assert!(batch.encoded().len() < 16 * sets.len());
     }
 

@@ -54,6 +54,11 @@ impl ChangeTail {
         self.immutable = Arc::default();
     }
 
+    /// Estimates the memory of the change sets that readers have decoded, in bytes.
+    pub fn decoded_bytes(&self) -> usize {
+        self.immutable.iter().chain(&self.batches).map(|batch| batch.decoded_bytes()).sum()
+    }
+
     /// Returns the next batches after `revision`, or `None` if the next change set must be read
     /// from disk.
     pub fn after(&self, revision: Revision) -> Option<ChangeBatches> {

@@ -112,7 +112,7 @@ impl StateReader {
             return Ok(Err(HistoryRefusal::Compacted(log)));
         }
         let header = Header { revision: after, clock: time, prepared: 0, ..present };
-        Ok(undone.refusal.map_or_else(|| Ok(view.with(undone.records, header)), Err))
+        Ok(undone.refusal.map_or_else(|| Ok(view.with(undone.records, undone.bytes, header)), Err))
     }
 
     /// Returns a revision's timestamp. If the revision has been compacted, the inner `Err` contains

@@ -12,6 +12,7 @@
 //! limit), a connection, the write-ahead log written since the view was pinned, and the old state
 //! file if that file is replaced. Out of scope: limits on view count and lifetime (`aspen-node`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
@@ -32,6 +33,12 @@ pub struct PinnedView {
     transaction: Mutex<ReadTransaction>,
     /// Records that override the underlying state.
     records: Memtable,
+    /// The memory of `records`.
+    record_bytes: u64,
+    /// The generation of the memtables when the view was pinned, which changes with each flush.
+    generation: (u64, u64),
+    /// The memory of those memtables.
+    memtable_bytes: u64,
 }
 
 /// A guard that pauses the apply worker until it is dropped.
@@ -55,9 +62,24 @@ impl PinnedView {
         self.header
     }
 
-    /// Overlays `records` on the state and replaces its header with `header`.
-    pub fn with(self, records: Memtable, header: Header) -> PinnedView {
-        PinnedView { records, header, ..self }
+    /// Overlays `records`, which use `bytes` of memory, on the state and replaces its header.
+    pub fn with(self, records: Memtable, bytes: usize, header: Header) -> PinnedView {
+        PinnedView { records, record_bytes: bytes as u64, header, ..self }
+    }
+
+    /// Estimates the memory that closing all of `views` would release, in bytes.
+    pub fn memory_bytes(views: &[Arc<PinnedView>]) -> u64 {
+        // The views of one generation share their memtables, also with the live state.
+        let mut flushed: BTreeMap<(u64, u64), u64> = BTreeMap::new();
+        for view in views {
+            let current = view.shared.live.lock().generation();
+            if view.generation != current {
+                let largest = flushed.entry(view.generation).or_default();
+                *largest = view.memtable_bytes.max(*largest);
+            }
+        }
+        let records: u64 = views.iter().map(|view| view.record_bytes).sum();
+        records + flushed.values().sum::<u64>()
     }
 }
 
@@ -91,6 +113,9 @@ impl StateReader {
         Ok(PinnedView {
             shared: self.shared.clone(),
             header,
+            record_bytes: 0,
+            generation: transaction.memory.generation,
+            memtable_bytes: self.memtable_bytes(),
             transaction: Mutex::new(transaction),
             records,
         })

@@ -251,6 +251,23 @@ impl StateReader {
         (live.active_bytes + live.immutable_bytes) as u64
     }
 
+    /// Estimates the memory of the sessions, leases and other [`Resident`] state, in bytes.
+    pub fn resident_bytes(&self) -> u64 {
+        self.shared.live.lock().status.resident_bytes
+    }
+
+    /// Estimates the memory of the unflushed change sets that watches have decoded, in bytes.
+    pub fn decoded_change_bytes(&self) -> u64 {
+        self.shared.live.lock().changes.decoded_bytes() as u64
+    }
+
+    /// Estimates the memory of the digests and the call log, in bytes.
+    pub fn diagnostic_bytes(&self) -> u64 {
+        let digests = self.shared.live.lock().digests.memory_bytes();
+        let calls = self.shared.calls.notes.lock().memory_bytes();
+        (digests + calls) as u64
+    }
+
     /// Like [`Self::memtable_bytes`], without the data that will never be written.
     pub fn unflushed_bytes(&self) -> u64 {
         let live = self.shared.live.lock();

@@ -344,6 +344,7 @@ async fn check_resident(reader: &StateReader, model: &Model) {
     };
     assert_eq!(stored(resident), stored(model.resident().clone()));
     assert_eq!(reader.status().next_due, model.resident().next_due());
+    assert_eq!(reader.resident_bytes(), model.resident().memory_bytes() as u64);
 }
 
 proptest! {

@@ -1,5 +1,7 @@
 //! Tests that pinned views are unaffected by state changes and that their gates pause apply.
 
+use std::sync::Arc;
+
 use aspen_core::key::KeyRange;
 use aspen_core::state::Header;
 use aspen_core::view::{HostError, View};
@@ -69,6 +71,26 @@ fn storage_pinned_views_survive_batches_flushes_and_snapshots() {
         close_state(machine, reader).await;
         drop(builder);
         close_state(ahead, ahead_reader).await;
+    });
+}
+
+#[test]
+fn storage_memtables_that_only_views_retain_are_counted_once() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        apply(&mut machine, puts(1..=40)).await.unwrap();
+        let mut views = vec![];
+        for _ in 0..2 {
+            views.push(Arc::new(pin(&reader).await.0));
+        }
+        let buffered = reader.memtable_bytes();
+        assert_eq!(PinnedView::memory_bytes(&views), 0);
+        machine.flush().await.unwrap();
+        assert!(buffered > 0 && reader.memtable_bytes() == 0);
+        assert_eq!(PinnedView::memory_bytes(&views), buffered);
+        drop(views);
+        close_state(machine, reader).await;
     });
 }
 

@@ -164,10 +164,21 @@ fn memory(sample: &Sample) -> Table {
             Cell::bytes(node.memory.record_cache),
             Cell::bytes(node.memory.page_cache),
             Cell::bytes(node.memory.log_cache),
+            Cell::bytes(node.memory.state),
+            Cell::bytes(node.memory.unevictable() - node.memory.state),
         ]
     };
-    let columns =
-        &["node", "budget", "resident", "memtables", "record cache", "page cache", "log cache"];
+    let columns = &[
+        "node",
+        "budget",
+        "resident",
+        "memtables",
+        "record cache",
+        "page cache",
+        "log cache",
+        "state",
+        "other",
+    ];
     Table { name: "memory", columns, rows: sample.nodes.iter().map(row).collect() }
 }
 
