@@ -252,6 +252,7 @@ fn documents_on_data() -> Vec<Phrase> {
             vec![n(CALL_READS_MAX), bytes(CALL_READ_KEYS_BYTES_MAX), bytes(CALL_READ_BYTES_MAX)],
         ),
         ("| keys per lease | {} |", vec![n(LEASE_KEYS_MAX)]),
+        ("| keys attached to leases, per shard | {},", vec![bytes(LEASED_KEYS_BYTES_MAX)]),
         ("| leases and TTLs per shard | {} |", vec![n(LEASES_MAX)]),
         ("in-flight requests per client, per shard | {}, and", vec![n(SESSION_WINDOW)]),
         ("an hour, and up to {} of them on each shard", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),

@@ -55,6 +55,11 @@ pub const LEASES_MAX: usize = 1_000_000;
 /// several leases for more keys.
 pub const LEASE_KEYS_MAX: usize = 4096;
 
+/// Maximum memory for the keys that are attached to a shard's leases, without keys that have a TTL.
+/// Each counts as its length plus 96 bytes, so about two million typical keys fit. A reshard or a
+/// restore may exceed the limit, after which no more keys can be attached.
+pub const LEASED_KEYS_BYTES_MAX: usize = 256 << 20;
+
 /// Maximum TTL: ten 365-day years.
 pub const LEASE_TTL_MS_MAX: u64 = 10 * 365 * 24 * 3_600_000;
 

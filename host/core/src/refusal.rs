@@ -13,10 +13,11 @@ use crate::ids::{Fuel, LayoutId, LeaseId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
     ALIASES_MAX, CATALOG_BYTES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, JOBS_RUNNING_MAX,
-    LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASES_MAX,
-    METERED_UNIT_BYTES, PREPARED_MAX, QUOTAS_MAX, RANGE_READ_KEYS_MAX, READS_BYTES_MAX,
-    RESULTS_BYTES_MAX, TIMER_ARGS_BYTES_MAX, TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX,
-    TIMERS_BYTES_MAX, TIMERS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
+    LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX,
+    LEASED_KEYS_BYTES_MAX, LEASES_MAX, METERED_UNIT_BYTES, PREPARED_MAX, QUOTAS_MAX,
+    RANGE_READ_KEYS_MAX, READS_BYTES_MAX, RESULTS_BYTES_MAX, TIMER_ARGS_BYTES_MAX,
+    TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX, TIMERS_BYTES_MAX, TIMERS_MAX, TXN_BYTES_MAX,
+    TXN_OPS_MAX, UPLOADS_MAX, VALS_BYTES_MAX,
 };
 use crate::placement::Routing;
 
@@ -313,6 +314,12 @@ pub enum Refusal {
     /// each effect, and names the option that allows it, if any.
     #[snafu(display("{reason}"))]
     Objection { reason: String },
+    /// The keys that are attached to the shard's leases would use too much memory.
+    #[snafu(display(
+        "the keys attached to the shard's leases have reached the limit of {LEASED_KEYS_BYTES_MAX} \
+         bytes: revoke leases, use shorter keys or add shards"
+    ))]
+    TooManyLeasedKeys,
 }
 
 /// A resource that is divided among tenants.
@@ -326,12 +333,14 @@ pub enum Resource {
     Uploads,
     TimerBytes,
     CatalogBytes,
+    LeasedKeyBytes,
 }
 
 impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (capacity, what) = match self {
             Self::Leases => (LEASES_MAX, "leases and keys with a TTL"),
+            Self::LeasedKeyBytes => (LEASED_KEYS_BYTES_MAX, "bytes of keys attached to leases"),
             Self::Timers => (TIMERS_MAX, "timers"),
             Self::TimerBytes => (TIMERS_BYTES_MAX, "bytes of timers"),
             Self::Names => (ALIASES_MAX, "aliases"),
@@ -340,7 +349,8 @@ impl fmt::Display for Resource {
             Self::Uploads => (UPLOADS_MAX, "unfinished uploads"),
             Self::CatalogBytes => (CATALOG_BYTES_MAX, "bytes of aliases and table schemas"),
         };
-        let is_per_shard = matches!(self, Self::Leases | Self::Timers | Self::TimerBytes);
+        let is_per_shard =
+            matches!(self, Self::Leases | Self::LeasedKeyBytes | Self::Timers | Self::TimerBytes);
         let limit = if is_per_shard { "per-shard limit" } else { "limit" };
         let share = share_of(capacity);
         write!(

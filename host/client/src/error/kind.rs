@@ -114,6 +114,7 @@ impl ErrorKind {
             LeaseUnknown { .. } | ComponentUnknown | FunctionUnknown => Self::NotFound,
             LeaseFull { .. }
             | TooManyLeases
+            | TooManyLeasedKeys
             | TooManyComponents
             | TooManyUploads
             | TooManyNames

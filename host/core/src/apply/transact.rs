@@ -17,7 +17,8 @@ use crate::entry::{Entry, Outcome};
 use crate::ids::{LayoutId, LeaseId, Owner};
 use crate::key::{Key, Pattern};
 use crate::limits::{
-    CHANGE_OVERHEAD_BYTES, CHANGE_SET_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, RESULTS_BYTES_MAX,
+    CHANGE_OVERHEAD_BYTES, CHANGE_SET_BYTES_MAX, LEASE_KEYS_MAX, LEASED_KEYS_BYTES_MAX, LEASES_MAX,
+    RESULTS_BYTES_MAX,
 };
 use crate::refusal::{Refusal, Resource};
 use crate::state::{Leases, Resident, State};
@@ -115,9 +116,9 @@ pub fn check_revocable<S: State>(
 }
 
 /// Validates a transaction's use of leases. Each referenced lease must belong to this shard and
-/// owner, and must exist when its operation runs. The limits on the number of leases and on keys
-/// per lease must not be exceeded. A transaction cannot reference the private lease that implements
-/// a key's TTL; that lease is removed together with the key.
+/// owner, and must exist when its operation runs. The limits on the number of leases and on
+/// their keys must not be exceeded. A transaction cannot reference the private lease that
+/// implements a key's TTL; that lease is removed together with the key.
 fn check_leases(
     resident: &Resident,
     context: &Context,
@@ -133,6 +134,7 @@ fn check_leases(
     let mut revoked = BTreeSet::new();
     let mut granted = 0;
     let mut attached: BTreeMap<LeaseId, usize> = BTreeMap::new();
+    let mut attached_bytes = 0;
     for operation in operations {
         let named = match operation {
             Operation::Get(_) => None,
@@ -149,6 +151,7 @@ fn check_leases(
                 }
                 Expiry::Lease(lease) => {
                     *attached.entry(lease).or_default() += 1;
+                    attached_bytes += Leases::bytes_of_key(write.key());
                     Some(lease)
                 }
             },
@@ -173,7 +176,13 @@ fn check_leases(
             return Err(Refusal::LeaseFull { lease });
         }
     }
-    Ok(())
+    if leases.shared_key_bytes().admits(owner, attached_bytes, LEASED_KEYS_BYTES_MAX) {
+        Ok(())
+    } else if owner.is_admin() {
+        Err(Refusal::TooManyLeasedKeys)
+    } else {
+        Err(Refusal::OverShare { resource: Resource::LeasedKeyBytes })
+    }
 }
 
 fn is_plain_write(operation: &Operation) -> bool {

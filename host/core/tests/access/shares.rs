@@ -11,7 +11,7 @@ use aspen_core::ids::{
 use aspen_core::key::Pattern;
 use aspen_core::limits::*;
 use aspen_core::refusal::{Refusal, Resource};
-use aspen_core::state::{RequestStatus, Retention, Sessions, State};
+use aspen_core::state::{LeaseImage, Leases, RequestStatus, Retention, Sessions, State};
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};
 use aspen_core::two_phase::{Branch, Finish, Prepare};
 use aspen_core::view::Components;
@@ -86,20 +86,52 @@ fn lease_is_restricted_to_its_owner_and_administrators() {
     }
 }
 
-#[test]
-fn tenant_is_limited_to_a_quarter_of_the_leases_even_across_shards() {
-    let shard = &mut Shard::new();
-    let (due, owner) = (Timestamp::new(1 << 40), owner("eve"));
-    for number in 0..share_of(LEASES_MAX) as u64 - 1 {
-        let lease = LeaseId::new(1_000 + number);
-        let image = aspen_core::state::LeaseImage {
+/// Fills the leases of `owner` with keys, until those of the shard use `total` bytes.
+fn fill_leases(shard: &mut Shard, owner: Owner, total: usize) {
+    // Each key counts as 1 KiB. Its clones share their memory.
+    let long = key(&"k".repeat(928));
+    assert_eq!(Leases::bytes_of_key(&long), 1 << 10);
+    let due = Timestamp::new(1 << 40);
+    let leases = &mut shard.model.resident_mut().leases;
+    while leases.shared_key_bytes().total() < total {
+        let lease = LeaseId::new(1_000 + leases.len() as u64);
+        leases.restore(LeaseImage {
             lease,
             ttl_ms: 1,
             due,
             is_private: false,
             owner,
             anchor: None,
-        };
+        });
+        leases.attach(lease, &long);
+    }
+}
+
+#[test]
+fn memory_of_keys_attached_to_leases_is_bounded_and_shared() {
+    let shard = &mut Shard::new();
+    let lease = grant(act(shard, "eve"));
+    let attach = |shard: &mut Shard, letter: &str| {
+        let then = vec![put(&letter.repeat(928), Expiry::Lease(lease))];
+        shard.entry_unchecked(Command::Transact(Transact { then, ..Transact::default() }))
+    };
+    fill_leases(shard, owner("eve"), share_of(LEASED_KEYS_BYTES_MAX) - 1024);
+    assert!(matches!(attach(shard, "a"), Outcome::Committed { .. }));
+    assert_eq!(attach(shard, "b"), over(Resource::LeasedKeyBytes));
+
+    fill_leases(act(shard, "admin"), Owner::ADMIN, LEASED_KEYS_BYTES_MAX - 1024);
+    assert!(matches!(attach(shard, "b"), Outcome::Committed { .. }));
+    assert_eq!(attach(shard, "c"), Outcome::Refused(Refusal::TooManyLeasedKeys));
+    assert!(shard.model.resident().memory_bytes() > LEASED_KEYS_BYTES_MAX);
+}
+
+#[test]
+fn tenant_is_limited_to_a_quarter_of_the_leases_even_across_shards() {
+    let shard = &mut Shard::new();
+    let (due, owner) = (Timestamp::new(1 << 40), owner("eve"));
+    for number in 0..share_of(LEASES_MAX) as u64 - 1 {
+        let lease = LeaseId::new(1_000 + number);
+        let image = LeaseImage { lease, ttl_ms: 1, due, is_private: false, owner, anchor: None };
         shard.model.resident_mut().leases.grant(image);
     }
     let txn = |nonce| TxnId { started: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce };

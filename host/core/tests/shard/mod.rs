@@ -240,6 +240,13 @@ impl Shard {
         decode(&applied.outcome).unwrap()
     }
 
+    /// Applies a command to a state that a test has filled without regard to the invariants.
+    pub fn entry_unchecked(&mut self, command: Command) -> Outcome {
+        let entry = self.entry_of(None, command);
+        let applied = apply(&mut self.model, &Native, self.id, &entry).unwrap();
+        decode(&applied.outcome).unwrap()
+    }
+
     /// Returns the records in a range.
     pub fn scan(&self, range: &KeyRange) -> Vec<(Key, Record)> {
         let mut all = vec![];
