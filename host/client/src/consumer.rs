@@ -20,7 +20,7 @@ use std::time::Duration;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::Version;
-use aspen_core::key::{Key, KeyRange};
+use aspen_core::key::{CONSUMER_PREFIX, Key, KeyRange};
 use aspen_core::transaction::OperationResult;
 use aspen_protocol::{TokenError, WatchToken};
 use tokio::task::JoinHandle;
@@ -34,11 +34,12 @@ use crate::transaction::ClientTransaction;
 use crate::watch::{Watch, WatchFrom, WatchOptions};
 use crate::writes::Commit;
 
+pub use aspen_core::key::is_consumer_key;
 pub use paused::PausedConsumer;
 pub use progress::ConsumerProgress;
 
 /// The key prefix of all consumers.
-const TAG: &str = "{consumer/";
+const TAG: &str = CONSUMER_PREFIX;
 
 /// Number of takeover timeouts after which an idle cursor is advanced, so that its position stays
 /// within the retained part of the change log.
@@ -322,7 +323,7 @@ impl Consumer {
                 )));
             }
             let takeover = self.options.takeover_timeout;
-            let lease = self.client.leases().grant(&self.owner, takeover).await?;
+            let lease = self.client.leases().grant_to_consumer(&self.owner, takeover).await?;
             self.lease = Some(lease);
             let taken =
                 self.client.transaction().expect(&self.cursor, &seen).expect_absent(&self.owner);
@@ -383,10 +384,6 @@ fn last_version(commit: &Commit) -> Result<Version, Error> {
 fn without_consumers(mut set: ChangeSet) -> Option<ChangeSet> {
     set.changes.retain(|change| !is_consumer_key(change.key.as_bytes()));
     (!set.changes.is_empty()).then_some(set)
-}
-
-pub fn is_consumer_key(key: &[u8]) -> bool {
-    key.starts_with(TAG.as_bytes()) && (key.ends_with(b"}cursor") || key.ends_with(b"}owner"))
 }
 
 impl fmt::Debug for Consumer {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aspen_core::ids::{LeaseId, ShardId, Timestamp};
+use aspen_core::key::Key;
 use aspen_core::placement::tag_hash;
 use aspen_core::state::LeaseImage;
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact};
@@ -42,6 +43,19 @@ fn millis(ttl: Duration) -> u64 {
     u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }
 
+fn grant_near(key: &Key, ttl: Duration) -> Operation {
+    Operation::Grant { ttl_ms: millis(ttl), anchor: Some(tag_hash(key.as_bytes())) }
+}
+
+fn granted(result: OperationResult) -> Result<Lease, Error> {
+    match result {
+        OperationResult::Granted { lease } => {
+            Ok(Lease { shard: lease.shard().unwrap_or_default(), id: lease })
+        }
+        _ => Err(Error::bad_outcome()),
+    }
+}
+
 impl Leases<'_> {
     /// Grants a lease on the shard that owns the key `near`. That key need not exist. The lease
     /// expires `ttl` (1 ms to ten years) after it was granted or last renewed, and its keys are
@@ -59,13 +73,20 @@ impl Leases<'_> {
     /// # Errors
     /// `InvalidArgument` if the TTL is out of range.
     pub async fn grant(self, near: impl AsRef<[u8]>, ttl: Duration) -> Result<Lease, Error> {
-        let anchor = Some(tag_hash(to_key(near)?.as_bytes()));
-        match self.lease_operation(Operation::Grant { ttl_ms: millis(ttl), anchor }).await? {
-            OperationResult::Granted { lease } => {
-                Ok(Lease { shard: lease.shard().unwrap_or_default(), id: lease })
-            }
-            _ => Err(Error::bad_outcome()),
-        }
+        let grant = grant_near(&to_key(near)?, ttl);
+        granted(self.lease_operation(grant).await?)
+    }
+
+    /// Like [`Self::grant`], for the `owner` key of a consumer. The transaction names that key, so
+    /// that the space alarm does not refuse it.
+    pub(crate) async fn grant_to_consumer(
+        self,
+        owner: &Key,
+        ttl: Duration,
+    ) -> Result<Lease, Error> {
+        let then = vec![Operation::Get(owner.clone()), grant_near(owner, ttl)];
+        let mut commit = self.client.commit(Transact { then, ..Transact::default() }).await?;
+        granted(commit.results.pop().ok_or_else(Error::bad_outcome)?)
     }
 
     /// Renews a lease for its full TTL. Returns the entry time at which it will expire.

@@ -13,11 +13,12 @@
 
 mod context;
 mod effect;
+mod space;
 mod writer;
 mod reads;
 mod guard;
-mod quotas;
 mod timer_writes;
+mod quotas;
 mod scope;
 mod evaluate;
 mod transact;
@@ -116,6 +117,9 @@ pub fn apply<S: State>(
     if is_final && let Some(request) = &entry.request {
         state.resident_mut().sessions.keep(request, header.clock, applied.outcome.clone());
     }
+    if let Some(alarm) = &header.space_alarm {
+        space::limit_sessions(state, alarm, entry);
+    }
     Ok(applied)
 }
 
@@ -189,8 +193,8 @@ fn run<S: State>(
     }
 
     match &entry.command {
-        Command::SpaceAlarm(is_raised) => {
-            state.set_header(Header { space_alarm: *is_raised, ..state.header() });
+        Command::SpaceAlarm(allowance) => {
+            space::set_alarm(state, *allowance);
             Ok(Outcome::Ticked.into())
         }
         Command::OpenSession => Ok(open_session(state, context).into()),

@@ -4,6 +4,7 @@
 //! code needs to check. Keys sort bytewise. Out of scope: interpreting the bytes. `key/escape.rs`
 //! parses printed keys.
 
+mod consumer;
 mod escape;
 mod internal;
 mod pattern;
@@ -21,6 +22,7 @@ use snafu::{Snafu, ensure};
 use crate::error_text::debug_is_text;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
+pub use consumer::{CONSUMER_PREFIX, is_consumer_key};
 pub use escape::{EscapeError, escape, read_escape, unescape};
 pub(crate) use internal::{
     DUE_INDEX, HELD_COMPONENTS, INTERNAL_PREFIX, RESHARD, USAGE, is_shard_local,

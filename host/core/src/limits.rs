@@ -332,6 +332,13 @@ pub const CHANGE_LOG_HOLD_BYTES_MAX: u64 = 1 << 30;
 /// a time, so it may exceed its retention by one part.
 pub const CHANGE_LOG_PARTS: u64 = 256;
 
+/// The disk space that the space alarm and plans count for a row, in addition to its key and value.
+pub const ROW_OVERHEAD_BYTES: u32 = 32;
+
+/// The bytes that the space alarm counts for each session. A session whose cached outcomes are no
+/// larger is closed only if there are too many sessions.
+pub const ALARM_SESSION_BYTES: u32 = 256;
+
 /// Maximum size of the catalog's records, without the components: 4 MiB, which is about 4,000
 /// tables. A shard installs the whole catalog in one entry.
 pub const CATALOG_BYTES_MAX: usize = 4 << 20;

@@ -4,14 +4,19 @@
 //! change log since the job began. Guarantees that every export is bounded in size. Out of scope:
 //! applying it (`apply/import.rs`), and sending it (`aspen-node`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::codec::encoded_len;
 use crate::entry::{Import, SentPage, Settings};
-use crate::ids::{LeaseId, ShardId};
+use crate::ids::{CatalogVersion, ComponentHash, LeaseId, ShardId};
 use crate::key::{Key, KeyRange};
-use crate::limits::{RESHARD_EXPORT_PAGES, RESHARD_PAGE_BYTES, RESHARD_PAGE_KEYS};
-use crate::placement::{LayoutChange, tag_hash};
-use crate::state::{Header, LeaseImage, Leases, Resharding, Resident};
+use crate::limits::{
+    RESHARD_EXPORT_PAGES, RESHARD_PAGE_BYTES, RESHARD_PAGE_KEYS, ROW_OVERHEAD_BYTES,
+};
+use crate::placement::{LayoutChange, copy_range, tag_hash};
+use crate::state::{
+    Catalog, CatalogItem, Header, HeldComponents, LeaseImage, Leases, Resharding, Resident,
+};
 use crate::view::{HostError, Record, View};
 
 /// The records that each target needs.
@@ -142,6 +147,31 @@ impl Export {
             import.leases.sort_by_key(|image| image.lease);
         }
     }
+}
+
+/// Returns the approximate size of what every shard has a copy of: the catalog, its components and
+/// the replicated tables. `view` must be that of shard 0, from which a new shard gets them.
+pub fn shared_bytes(view: &dyn View) -> Result<u64, HostError> {
+    let mut bytes = 0;
+    let held = HeldComponents::read(view)?;
+    let mut components: BTreeSet<ComponentHash> = held.all().collect();
+    for item in Catalog::items(view, CatalogVersion::EMPTY)? {
+        bytes += encoded_len(&item);
+        match &item {
+            CatalogItem::Alias(_, alias) => components.extend(alias.components().copied()),
+            CatalogItem::Table(name, _) => {
+                view.scan(&copy_range(name, Catalog::SHARD), false, &mut |key, record| {
+                    bytes += size(key, Some(&record)) + ROW_OVERHEAD_BYTES as usize;
+                    true
+                })?;
+            }
+            CatalogItem::Quota(..) | CatalogItem::Retention(_) | CatalogItem::Profile(_) => {}
+        }
+    }
+    for component in &components {
+        bytes += view.components().component_size(component)?.unwrap_or_default();
+    }
+    Ok(bytes as u64)
 }
 
 fn size(key: &[u8], record: Option<&Record>) -> usize {

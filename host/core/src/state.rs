@@ -11,6 +11,7 @@ mod upload;
 mod change_log;
 mod quota;
 mod resident;
+mod space_alarm;
 mod shard;
 mod internal;
 mod timer;
@@ -35,6 +36,7 @@ pub use reshard::{Ownership, ReshardStage, Resharding};
 pub use resident::{Resident, ResidentChanges};
 pub use session::{RequestStatus, SessionChange, SessionImage, Sessions};
 pub use shard::{Header, State};
+pub use space_alarm::SpaceAlarm;
 pub use timer::{
     Authority, FirstRun, KeyLimit, LastRun, NewTimer, Timer, TimerChange, TimerId, TimerRun,
     TimerState,

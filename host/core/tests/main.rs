@@ -23,6 +23,7 @@ mod placement;
 mod profile;
 mod reshard;
 mod route;
+mod space_alarm;
 mod state_hash;
 mod timers;
 mod transact;

@@ -26,7 +26,7 @@ pub use leader_message::{
 pub use membership::{MemberTransport, Members, Membership, Operators, removal_notice};
 pub use message::{
     AppendReply, CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, PeerError,
-    PeerMessage, PlacementMap,
+    PeerMessage, PlacementMap, SpaceReport,
 };
 #[cfg(madsim)]
 pub use message::{contested_shard, proposed_command};

@@ -28,7 +28,9 @@ pub use local_node::{LeaderServer, LocalNode};
 pub use opener::ReplicaOpener;
 pub use periodic::PeriodicWork;
 pub use round_trips::{measure_round_trips, replicate_round_trip};
-pub use routing::{local_leader, local_replica, send_routed, send_to_leader, synced_leader};
-pub use space_alarm::{monitor_space, shed_large_write};
+pub use routing::{
+    failure_of, local_leader, local_replica, send_routed, send_to_leader, synced_leader,
+};
+pub use space_alarm::{check_log_space, monitor_space, shed_large_write};
 pub use tasks::ShardJobs;
 pub use verification::{check_digests, digests, start_verification, verification};

@@ -121,7 +121,7 @@ impl Progress {
         if std::mem::replace(&mut self.layout, header.router.layout()) != self.layout {
             (self.idle, self.rewind) = (None, None);
         }
-        if header.timers_paused || header.is_sealed() {
+        if header.holds_timers() || header.is_sealed() {
             self.idle = None;
             return true;
         }
@@ -197,7 +197,8 @@ async fn drain(
     loop {
         let groups = groups.upgrade()?;
         let is_leader = groups.runner.node.leads(replica.id) && replica.has_quorum();
-        if !is_leader || replica.reader.header().is_sealed() {
+        let header = replica.reader.header();
+        if !is_leader || header.is_sealed() || header.holds_timers() {
             return None;
         }
         let now = replica.now();

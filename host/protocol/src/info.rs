@@ -304,6 +304,9 @@ pub struct ReshardStatus {
     pub keys: u64,
     /// The approximate size of the records on disk, in bytes.
     pub bytes: u64,
+    /// The part of `bytes` that every shard has a copy of: the catalog, its components and the
+    /// replicated tables. Only shard 0 reports it, and only for a plan.
+    pub shared_bytes: u64,
     /// The number of leases, including one for each key with a TTL.
     pub leases: u64,
     /// A lease whose keys the plan would put on different shards.

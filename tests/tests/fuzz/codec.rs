@@ -116,7 +116,7 @@ fn commands() -> Vec<Command> {
     let mut commands = vec![
         Command::SetTimer(NewTimer { call: later, first, every_ms }),
         Command::CancelTimer(timer().id()),
-        Command::SpaceAlarm(true),
+        Command::SpaceAlarm(Some(1 << 20)),
         Command::Prepare(Prepare::of(txn, Default::default(), transact.clone())),
         Command::Decide(Decide { txn, decision: decision.clone(), replies: vec![] }),
         Command::Decide(Decide {

@@ -294,6 +294,9 @@ pub async fn retention(client: &Client, options: &Retain) -> Result<(), Failure>
     if logs.iter().any(|(_, log)| log.bytes > log.retention.bytes) {
         eprintln!("aspen: note: reshards and tenants with a budget keep changes beyond the limit");
     }
+    if logs.iter().any(|(_, log)| log.bytes_max() < log.retention.bytes) {
+        eprintln!("aspen: note: the space alarm keeps a change log from growing to its limit");
+    }
     Ok(())
 }
 

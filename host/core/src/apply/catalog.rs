@@ -125,6 +125,9 @@ fn plan<S: State>(
             edit.set_if_changed(state, CatalogItem::Profile(*profile), Owner::ADMIN)?;
         }
         CatalogChange::RegisterTable { table, descriptor } => {
+            if state.header().space_alarm.is_some() {
+                return Err(Refusal::DiskFull.into());
+            }
             edit.set(CatalogItem::Table(table.clone(), descriptor.clone()), context.owner);
         }
         CatalogChange::RepairTable { table } => {
@@ -217,7 +220,7 @@ fn new_component<S: State>(
         },
     };
 
-    if state.header().space_alarm {
+    if state.header().space_alarm.is_some() {
         return Err(Refusal::DiskFull.into());
     }
     // Shards install versions in order. While they copy and compile this component, they could not
@@ -241,6 +244,9 @@ fn admit<S: State>(
     let mut alias = state.alias(name)?.as_deref().cloned();
     if alias.is_none() && deployment.canary.is_some() {
         return Err(Refusal::ComponentUnknown.into());
+    }
+    if alias.is_none() && state.header().space_alarm.is_some() {
+        return Err(Refusal::DiskFull.into());
     }
     let bytes = match new_component {
         Some(bytes) => bytes.len(),

@@ -119,13 +119,15 @@ fn bind<S: State>(
     let expires = context.time.after(retention_ms.min(IDEMPOTENCY_RETENTION_MS_MAX));
     let binding = match live(state, context, &key)?.filter(|_| !is_injected(Bug::RebindKey)) {
         Some(binding) => Internal { due: binding.due.max(Some(expires)), ..binding },
-        None if has_capacity(state, claim.owner)? => {
+        None => {
+            if let Some(refusal) = check_capacity(state, claim.owner)? {
+                return Ok(Outcome::Refused(refusal));
+            }
             let earlier = claim.before_access_control().map(|it| key_of(&it, None));
             let earlier = earlier.map_or(Ok(None), |key| live(state, context, &key))?;
             let anchor = earlier.map_or_else(|| encode(&claim.anchor), |it| it.payload);
             Internal::new(claim.owner, Some(expires), anchor)
         }
-        None => return Ok(Outcome::Refused(Refusal::TooManyIdempotencyKeys)),
     };
     let anchor = decode(&binding.payload).map_err(|error| HostError::new(READING, error))?;
     let cause = Cause::Transaction { caller: context.caller };
@@ -167,8 +169,7 @@ pub fn check(
         {
             refusal
         }
-        None if has_capacity(view, claim.owner)? => return Ok(None),
-        None => Refusal::TooManyIdempotencyKeys,
+        None => return Ok(check_capacity(view, claim.owner)?.map(Outcome::Refused)),
     };
     Ok(Some(Outcome::Refused(refusal)))
 }
@@ -190,10 +191,15 @@ fn live(view: &impl View, context: &Context, key: &Key) -> Result<Option<Interna
     Ok(Internal::get(view, key)?.filter(|record| record.due > Some(context.time)))
 }
 
-/// The size of an outcome is not known in advance, so the last one may exceed the limit.
-fn has_capacity(view: &impl View, owner: Owner) -> Result<bool, HostError> {
+/// Returns a refusal if `owner` may not add a record. The size of an outcome is not known in
+/// advance, so the last one may exceed the limit.
+fn check_capacity(view: &impl State, owner: Owner) -> Result<Option<Refusal>, HostError> {
+    if view.header().space_alarm.is_some() {
+        return Ok(Some(Refusal::DiskFull));
+    }
     let bytes = |of| Internal::usage(view, Kind::Idempotency, of).map(|used| used.bytes as usize);
-    Ok(is_within_share(owner, bytes(Some(owner))?, bytes(None)?, IDEMPOTENCY_BYTES_MAX))
+    let fits = is_within_share(owner, bytes(Some(owner))?, bytes(None)?, IDEMPOTENCY_BYTES_MAX);
+    Ok(if fits { None } else { Some(Refusal::TooManyIdempotencyKeys) })
 }
 
 /// Returns the key of one part of the outcome, or of the binding if `part` is `None`.

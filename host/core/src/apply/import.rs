@@ -31,7 +31,7 @@ pub fn records<S: State>(
     if is_late || !records.iter().all(|(key, _)| arrives(key)) {
         return Ok(Err(Refusal::ReshardOver));
     }
-    if header.space_alarm {
+    if header.space_alarm.is_some() {
         return Ok(Err(Refusal::DiskFull));
     }
     let has_lease = |record: &&Record| record.lease != LeaseId::NONE;
@@ -122,6 +122,9 @@ pub fn replace_hidden<S: State>(
 /// Stores a source's leases, and whether its timers are paused.
 pub fn settings<S: State>(state: &mut S, settings: &Settings) -> Result<(), Refusal> {
     let Settings { leases, timers_paused, .. } = settings;
+    if state.header().space_alarm.is_some() && !leases.is_empty() {
+        return Err(Refusal::DiskFull);
+    }
     let resident = state.resident_mut();
     let new = leases.iter().filter(|image| !resident.leases.is_stored(image.lease)).count();
     if !has_capacity(resident, new) {

@@ -9,7 +9,7 @@ use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::quotas::{GroupGrowth, writes_of};
 use crate::apply::reads;
-use crate::apply::timer_writes::check_share;
+use crate::apply::timer_writes::{check_share, may_record_run};
 use crate::apply::transact::check_grants;
 use crate::bug::{Bug, is_injected};
 use crate::codec::encoded_len;
@@ -19,7 +19,7 @@ use crate::key::{Key, is_internal};
 use crate::limits::{GROUP_BYTES_MAX, RESULTS_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::state::State;
-use crate::transaction::{Operation, OperationResult, Transact, WriteOp, got_bytes, read_keys};
+use crate::transaction::{Operation, OperationResult, Transact, WriteOp, got_bytes};
 use crate::two_phase::{
     LockSet, Locks, Part, PartVote, PendingPrepare, Prepare, RangeDigest, Reserve, Stage, Vote,
 };
@@ -206,13 +206,6 @@ fn check_shares<S: State>(
         .chain(writes_of(otherwise))
         .all(|write| is_internal(write.key().as_bytes()) && may_record_run(transact, write));
     Ok(if only_records_run { None } else { Some(too_fast) })
-}
-
-/// Returns true if a write updates the key of the transaction's first condition. A timer that fires
-/// is that condition of its call, and recording its run is always allowed.
-fn may_record_run(transact: &Transact, write: &WriteOp) -> bool {
-    !matches!(write, WriteOp::Delete { .. })
-        && read_keys(&transact.reads).next() == Some(write.key())
 }
 
 /// Votes yes with the result of each operation, or no with the conflicts.

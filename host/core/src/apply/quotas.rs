@@ -6,11 +6,13 @@
 //! reserved. Reservations are not stored: the transaction's keys are locked, so the reserved amount
 //! can be recomputed at any time.
 //!
-//! The space alarm acts like a quota on the whole shard that allows no growth.
+//! The same checks ask the space alarm (`space.rs`), which acts like a quota on the whole shard.
 
 use std::collections::BTreeMap;
 
 use crate::apply::context::Context;
+use crate::apply::space;
+use crate::apply::timer_writes::{is_timer, may_record_run};
 use crate::bug::{Bug, is_injected};
 use crate::key::{Key, Value, is_internal};
 use crate::refusal::{QuotaUnit, Refusal};
@@ -55,7 +57,7 @@ pub fn check<'a, S: State>(
     {
         return Ok(Some(refusal));
     }
-    if lacks_space(state, writes.clone())? {
+    if space::refuses_writes(state, context, writes.clone())? {
         return Ok(Some(Refusal::DiskFull));
     }
     if state.resident().quotas.is_empty() {
@@ -83,7 +85,10 @@ impl<'s, 'a, S: State> GroupGrowth<'s, 'a, S> {
         part: &'a Transact,
     ) -> Result<Option<PartVote>, HostError> {
         for branch in [Branch::Then, Branch::Otherwise] {
-            if lacks_space(self.state, writes_of(branch.of(part)))? {
+            // The record of a timer's run has an allowance, which was checked when the timer fired.
+            let writes = writes_of(branch.of(part))
+                .filter(|write| !(is_timer(write) && may_record_run(part, write)));
+            if space::refuses_writes(self.state, context, writes)? {
                 return Ok(Some(PartVote::Refused(Refusal::DiskFull)));
             }
         }
@@ -127,27 +132,6 @@ pub fn writes_of(operations: &[Operation]) -> impl Iterator<Item = &WriteOp> + C
         Operation::Write(write) => Some(write),
         _ => None,
     })
-}
-
-/// Returns true if the space alarm is raised and the writes add more bytes than they remove.
-/// Internal records are exempt, because they have limits of their own.
-fn lacks_space<'a, S: State>(
-    state: &S,
-    writes: impl Iterator<Item = &'a WriteOp>,
-) -> Result<bool, HostError> {
-    if !state.header().space_alarm {
-        return Ok(false);
-    }
-    let mut added = 0;
-    let mut removed = 0;
-    for (key, value) in last_values(writes) {
-        if !is_internal(key.as_bytes()) {
-            let before = state.get(key)?.map(|record| record.value);
-            removed += Amount::of(key.as_bytes(), before.as_ref()).bytes;
-            added += Amount::of(key.as_bytes(), value).bytes;
-        }
-    }
-    Ok(added > removed)
 }
 
 fn check_growth<S: State>(

@@ -12,12 +12,19 @@ use crate::key::Kind;
 use crate::limits::{TIMERS_BYTES_MAX, TIMERS_MAX, TXN_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::refusal::{Refusal, Resource};
 use crate::state::{Amount, Authority, Internal, TimerChange, TimerId};
-use crate::transaction::WriteOp;
+use crate::transaction::{Transact, WriteOp, read_keys};
 use crate::view::{HostError, View};
 
 /// True if the write sets or cancels a timer.
 pub fn is_timer(write: &WriteOp) -> bool {
     matches!(write.key().internal_parts(), Some((Kind::Timer, _)))
+}
+
+/// Returns true if a write updates the key of the transaction's first condition. A timer that fires
+/// is that condition of its call, and recording its run is always allowed.
+pub fn may_record_run(transact: &Transact, write: &WriteOp) -> bool {
+    !matches!(write, WriteOp::Delete { .. })
+        && read_keys(&transact.reads).next() == Some(write.key())
 }
 
 /// Assigns the timers in `writes` to the alias and the principal of `call`.

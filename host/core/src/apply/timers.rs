@@ -11,6 +11,7 @@ use crate::apply::call::{self, Firing};
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::evaluate::resolve;
+use crate::apply::space;
 use crate::apply::timer_writes::check_share;
 use crate::apply::writer::Writer;
 use crate::bug::{Bug, is_injected};
@@ -48,6 +49,9 @@ pub fn set<S: State>(
     let too_fast = state.resident().change_log.check_rate(context.owner, context.time);
     if let Some(refusal) = too_fast.or(check_share(state, context.owner, writes.iter())?) {
         return Ok(refusal.into());
+    }
+    if space::refuses_writes(state, context, writes.iter())? {
+        return Ok(Refusal::DiskFull.into());
     }
     commit(state, context, writes, Outcome::TimerSet { due: timer.due }.into())
 }
@@ -124,7 +128,7 @@ pub fn fire<S: State>(
     };
     let timer = Timer::decode(&record.value)?;
     let is_due = record.mod_revision == run.revision && timer.due <= context.time;
-    if (!is_due && !is_injected(Bug::StaleTimer)) || state.header().timers_paused {
+    if (!is_due && !is_injected(Bug::StaleTimer)) || state.header().holds_timers() {
         return Ok(Outcome::Ticked.into());
     }
     if let Some((key, revision)) = &run.after

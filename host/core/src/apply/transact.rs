@@ -10,7 +10,7 @@ use crate::access::{KeyAccess, any_covers, is_within_share};
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
 use crate::apply::writer::{Writer, operate};
-use crate::apply::{guard, quotas, reads};
+use crate::apply::{guard, quotas, reads, space};
 use crate::bug::{Bug, is_injected};
 use crate::change::Cause;
 use crate::entry::{Entry, Outcome};
@@ -61,6 +61,9 @@ pub fn run<S: State>(
     }
     if let Err(refusal) = check_leases(state.resident(), context, operations) {
         return Ok(refusal.into());
+    }
+    if space::refuses_grants(state, context, transact, operations) {
+        return Ok(Refusal::DiskFull.into());
     }
     if let Some(refusal) = check_results(state, operations)? {
         return Ok(refusal.into());

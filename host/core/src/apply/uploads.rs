@@ -39,7 +39,7 @@ pub fn part<S: State>(
     // A shard that serves requests must get past this version even under the alarm. A later one may
     // reduce the retention or drop a table.
     let is_required = uploader == Uploader::Leader && context.router.has(context.shard);
-    if state.header().space_alarm && !is_required {
+    if state.header().space_alarm.is_some() && !is_required {
         return Ok(Outcome::Refused(Refusal::DiskFull));
     }
 

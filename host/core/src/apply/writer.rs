@@ -2,11 +2,12 @@
 //!
 //! Guarantees that all writes in an entry share one revision, that an entry with no changes does
 //! not advance the revision, and that every write updates the key count, quotas, leases,
-//! tombstones, change log and digest. [`Record::written`] assigns versions. Out of scope:
-//! conditions, which the caller has already checked.
+//! tombstones, change log, space alarm and digest. [`Record::written`] assigns versions. Out of
+//! scope: conditions, which the caller has already checked.
 
 use byteview::ByteView;
 
+use crate::apply::space::{self, LEASE_BYTES};
 use crate::bug::{Bug, is_injected};
 use crate::change::{Cause, ChangeSet, Changes, Image};
 use crate::digest::DigestBuilder;
@@ -149,6 +150,7 @@ impl<'a, S: State> Writer<'a, S> {
         let old = before.as_ref().map(|record| &record.value);
         let new = after.as_ref().map(|record| &record.value);
         Internal::derive(self.state, key, (old, new), self.revision)?;
+        self.count_growth(key, old, new);
         self.digest
             .number(tag::INTERNAL)
             .bytes(key.as_bytes())
@@ -182,6 +184,7 @@ impl<'a, S: State> Writer<'a, S> {
         self.digest.number(tag::SET).bytes(key.as_bytes()).bytes(record.value.as_bytes());
         self.digest.number(version.get()).number(lease.get());
         let value_before = before.as_ref().map(|before| &before.value);
+        self.count_growth(key, value_before, Some(&record.value));
         self.state.resident_mut().quotas.record(key, value_before, Some(&record.value));
         if before.is_none() {
             self.header.keys += 1;
@@ -201,6 +204,7 @@ impl<'a, S: State> Writer<'a, S> {
 
     fn remove(&mut self, key: &Key, before: &Record) -> Version {
         self.digest.number(tag::DELETE).bytes(key.as_bytes());
+        self.count_growth(key, Some(&before.value), None);
         if let Some(changes) = &mut self.changes {
             changes.add(key, Some(before.clone()), None);
         }
@@ -212,6 +216,13 @@ impl<'a, S: State> Writer<'a, S> {
         resident.leases.detach(before.lease, key);
         self.changed = true;
         before.version
+    }
+
+    /// Counts a write toward the allowances of the space alarm, if it is raised.
+    fn count_growth(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
+        if let Some(alarm) = &mut self.header.space_alarm {
+            space::count(alarm, key, before, after);
+        }
     }
 
     /// Moves a key from its current lease to the one given by `expiry`, and returns the new lease.
@@ -240,6 +251,10 @@ impl<'a, S: State> Writer<'a, S> {
             Holder::Client(Some(shard)) => (self.header.last_lease.on(shard), false),
         };
         self.digest.number(tag::GRANT).number(lease.get()).number(ttl_ms);
+        // Under the alarm, only consumers are granted leases.
+        if !is_private && let Some(alarm) = &mut self.header.space_alarm {
+            alarm.consumers = alarm.consumers.saturating_add(LEASE_BYTES);
+        }
         let due = self.now.after(ttl_ms);
         let image = LeaseImage { lease, ttl_ms, due, is_private, owner: self.owner, anchor };
         self.state.resident_mut().leases.grant(image);
@@ -255,6 +270,11 @@ impl<'a, S: State> Writer<'a, S> {
     /// Removes a lease and deletes its keys. Returns the number of keys deleted.
     pub fn end_lease(&mut self, lease: LeaseId) -> Result<u64, HostError> {
         self.digest.number(tag::END_LEASE).number(lease.get());
+        if let Some(alarm) = &mut self.header.space_alarm
+            && lease.shard().is_some()
+        {
+            alarm.consumers = alarm.consumers.saturating_sub(LEASE_BYTES);
+        }
         let keys = self.state.resident_mut().leases.end(lease);
         for key in &keys {
             let before = self.state.get(key)?.expect("every key attached to a lease exists");

@@ -137,9 +137,9 @@ pub enum Command {
     WriteForJob(Box<JobWrite>),
     /// Queues for the locks of a cross-shard transaction. Proposed by nodes.
     Reserve(Reserve),
-    /// Raises or clears the space alarm, under which writes that add data are refused. Proposed by
-    /// the leader, according to the free disk space of the shard's voters.
-    SpaceAlarm(bool),
+    /// Raises the space alarm with this [allowance](crate::state::SpaceAlarm::allowance), or clears
+    /// it. Proposed by the leader, according to the free disk space of the shard's members.
+    SpaceAlarm(Option<u32>),
     /// Takes one step in changing the shard count. Proposed by nodes.
     Reshard(LayoutChange, Box<ReshardStep>),
     /// Discards the change log. Proposed when the only complete replica has lost part of it.

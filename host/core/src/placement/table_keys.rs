@@ -77,6 +77,12 @@ pub fn copy_tag(shard: ShardId) -> &'static str {
     &COPY_TAGS[usize::from(shard.get())]
 }
 
+/// Returns the range of a data shard's copy of a replicated table.
+pub(crate) fn copy_range(table: &str, shard: ShardId) -> KeyRange {
+    let tag = copy_tag(shard).as_bytes();
+    KeyRange::prefix([TABLE_PREFIX.as_bytes(), table.as_bytes(), COPY, tag, b"}/"].concat())
+}
+
 /// Returns the shard whose copy of a replicated table contains `key`. Returns `None` for any other
 /// key, including one in the copy of a shard that this cluster does not have.
 pub fn copy_shard(router: &ShardRouter, key: &[u8]) -> Option<ShardId> {

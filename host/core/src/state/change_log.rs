@@ -14,6 +14,8 @@
 //! The changes of tenants with a budget are *metered*. They do not count toward the size limit, so
 //! a burst cannot evict anyone's history. Instead, a leaky bucket for each tenant limits their rate
 //! (ITU-T I.371, annex A), and a larger limit bounds their disk space.
+//!
+//! Under the space alarm, a *ceiling* on the total size overrides these limits and any hold.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU32;
@@ -56,6 +58,8 @@ pub struct ChangeLog {
     buckets: BTreeMap<Owner, Bucket>,
     /// See [`ChangeLogStatus::hold`].
     hold: Option<Revision>,
+    /// See [`ChangeLogStatus::ceiling`].
+    ceiling: Option<u64>,
     #[serde(skip)]
     is_changed: bool,
 }
@@ -96,6 +100,16 @@ pub struct ChangeLogStatus {
     /// The revision after which a reshard has yet to copy the changes. They are kept regardless of
     /// the retention, up to [`CHANGE_LOG_HOLD_BYTES_MAX`].
     pub hold: Option<Revision>,
+    /// Under the space alarm, the size above which changes are discarded, even if they are within
+    /// the retention or held.
+    pub ceiling: Option<u64>,
+}
+
+impl ChangeLogStatus {
+    /// Returns the size limit of the retention, or the ceiling if that is lower.
+    pub fn bytes_max(&self) -> u64 {
+        self.retention.bytes.min(self.ceiling.unwrap_or(u64::MAX))
+    }
 }
 
 impl Default for Retention {
@@ -148,6 +162,12 @@ impl ChangeLog {
         self.retain(self.retention, revision, now);
     }
 
+    /// Lets the log grow by at most `allowance` bytes from its present size, or lifts that limit.
+    pub(crate) fn limit_growth(&mut self, allowance: Option<u64>) {
+        self.ceiling = allowance.map(|allowance| self.bytes + allowance);
+        self.is_changed = true;
+    }
+
     /// Returns the revision through which change sets have been discarded. Not meaningful while the
     /// change log is disabled.
     pub fn horizon(&self) -> Revision {
@@ -167,6 +187,7 @@ impl ChangeLog {
             horizon_time: self.horizon_time,
             bytes: self.bytes,
             hold: self.hold,
+            ceiling: self.ceiling,
         }
     }
 
@@ -233,6 +254,10 @@ impl ChangeLog {
             ms = ms.max(CHANGE_LOG_MS_DEFAULT);
             bytes_max = bytes_max.max(CHANGE_LOG_BYTES_DEFAULT);
         }
+        // Otherwise the ceiling could discard all changes at once, as a single part.
+        if let Some(ceiling) = self.ceiling {
+            bytes_max = bytes_max.min(ceiling);
+        }
         let has_capacity = |part: &&mut Part| {
             let metered = part.metered_bytes + metered_bytes;
             part.bytes + bytes - metered + metered / METERED_CHANGES_FACTOR
@@ -293,14 +318,10 @@ impl ChangeLog {
         self.compact(now);
     }
 
-    /// Enforces retention at entry time `now`. The newest part may exceed the size limit, so a
-    /// large change set can be kept for the full retention period.
+    /// Enforces retention at entry time `now`.
     pub fn compact(&mut self, now: Timestamp) {
-        let ms = self.retention.ms;
         while let Some(oldest) = self.parts.front().copied()
-            && (self.hold.is_none_or(|held| oldest.last <= held)
-                || self.excess() > CHANGE_LOG_HOLD_BYTES_MAX)
-            && (now.since(oldest.ended) > ms || (self.excess() > 0 && self.parts.len() > 1))
+            && self.must_discard(&oldest, now)
         {
             self.parts.pop_front();
             self.bytes -= oldest.bytes;
@@ -308,6 +329,19 @@ impl ChangeLog {
             (self.horizon, self.horizon_time) = (oldest.last, oldest.ended);
             self.is_changed = true;
         }
+    }
+
+    fn must_discard(&self, oldest: &Part, now: Timestamp) -> bool {
+        if self.ceiling.is_some_and(|ceiling| self.bytes > ceiling) {
+            return true;
+        }
+        let is_held = self.hold.is_some_and(|held| oldest.last > held);
+        if is_held && self.excess() <= CHANGE_LOG_HOLD_BYTES_MAX {
+            return false;
+        }
+        // The newest part may exceed the size limit, so that a large change set can be kept for the
+        // full retention period.
+        now.since(oldest.ended) > self.retention.ms || (self.excess() > 0 && self.parts.len() > 1)
     }
 
     /// Returns the entry time at which the oldest change sets expire.

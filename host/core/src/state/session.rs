@@ -26,7 +26,8 @@ use serde::{Deserialize, Serialize};
 use crate::access::Ledger;
 use crate::ids::{Caller, Owner, RequestId, SessionId, Timestamp};
 use crate::limits::{
-    SESSION_BYTES_MAX, SESSION_IDLE_MS, SESSION_WINDOW, SESSIONS_BYTES_MAX, SESSIONS_MAX,
+    ALARM_SESSION_BYTES, SESSION_BYTES_MAX, SESSION_IDLE_MS, SESSION_WINDOW, SESSIONS_BYTES_MAX,
+    SESSIONS_MAX,
 };
 
 /// Approximate memory of a session without its outcomes, including its entries in the indexes.
@@ -126,6 +127,24 @@ impl Sessions {
         {
             self.close(idle);
         }
+    }
+
+    /// Closes the least recently used sessions, other than `active`, while there are more than
+    /// `count_max`, or their outcomes exceed `bytes_max`.
+    pub(crate) fn shrink(&mut self, active: SessionId, count_max: usize, bytes_max: usize) {
+        self.evict(active, |sessions| sessions.held.excess(Owner::ADMIN, count_max));
+        while self.bytes.total() > bytes_max
+            && let Some(idle) = self.oldest_large(active)
+        {
+            self.close(idle);
+        }
+    }
+
+    /// Returns the least recently used session whose outcomes are worth discarding. One client's
+    /// large outcomes must not close the sessions of all others.
+    fn oldest_large(&self, active: SessionId) -> Option<SessionId> {
+        let mut ids = self.by_age.iter().map(|(_, id, _)| *id);
+        ids.find(|id| *id != active && self.by_id[id].bytes > ALARM_SESSION_BYTES as usize)
     }
 
     /// Closes all sessions of `owner`.

@@ -19,6 +19,7 @@ use crate::key::Key;
 use crate::placement::ShardRouter;
 use crate::state::reshard::{Ownership, ReshardStage, Resharding};
 use crate::state::resident::Resident;
+use crate::state::space_alarm::SpaceAlarm;
 use crate::view::{Alias, Components, HostError, Record, View};
 
 /// A shard's counters and metadata, stored with every batch of entries.
@@ -53,8 +54,8 @@ pub struct Header {
     pub timers_paused: bool,
     /// The shard layout, which determines the keys that this shard owns.
     pub router: ShardRouter,
-    /// True while writes that add data are refused; see [`crate::entry::Command::SpaceAlarm`].
-    pub space_alarm: bool,
+    /// Set while writes that add data are refused; see [`crate::entry::Command::SpaceAlarm`].
+    pub space_alarm: Option<SpaceAlarm>,
     /// The revision and the time at which the layout took effect.
     pub switched: (Revision, Timestamp),
     pub reshard: Resharding,
@@ -81,6 +82,12 @@ impl Header {
         } else {
             self.catalog
         }
+    }
+
+    /// True if due timers must wait: a restore has paused them, or the records of their runs have
+    /// used up their allowance under the space alarm.
+    pub fn holds_timers(&self) -> bool {
+        self.timers_paused || self.space_alarm.is_some_and(|alarm| alarm.timers > alarm.allowance)
     }
 
     /// Returns the attempt at resharding that has sealed the shard, if any.

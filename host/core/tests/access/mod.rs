@@ -129,7 +129,7 @@ fn commands() -> Vec<(Request, Vec<&'static str>)> {
         (write(Command::Unpause), vec!["admin"]),
         (write(Command::Tick), vec!["admin"]),
         (write(Command::Verify), vec!["admin"]),
-        (write(Command::SpaceAlarm(false)), vec!["admin"]),
+        (write(Command::SpaceAlarm(None)), vec!["admin"]),
         (write(Command::Resume { gap_ms: 1 }), vec!["admin"]),
         (write(Command::Forget(vec![])), vec!["admin"]),
         (write(Command::Restore(Default::default())), vec!["admin"]),

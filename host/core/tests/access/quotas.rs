@@ -170,20 +170,3 @@ proptest! {
         prop_assert_eq!(share("{a}*", router.shard(b"{a}")), limit);
     }
 }
-
-#[test]
-fn space_alarm_refuses_only_writes_that_add_data() {
-    let shard = &mut Shard::new();
-    let is_refused = |shard: &mut Shard, writes: &[WriteOp]| {
-        shard.transact(vec![], writes.to_vec()) == Outcome::Refused(Refusal::DiskFull)
-    };
-    assert!(!is_refused(shard, &[set("a", "123"), set("b", "123")]));
-    shard.run(Command::SpaceAlarm(true));
-    assert!(is_refused(shard, &[set("c", "")]) && is_refused(shard, &[set("a", "1234")]));
-    assert_eq!(shard.numbers("c"), None);
-    assert!(!is_refused(shard, &[set("a", "321")]));
-    assert!(!is_refused(shard, &[delete("a"), set("c", "1")]));
-    assert!(!is_refused(shard, &[delete("b")]));
-    shard.run(Command::SpaceAlarm(false));
-    assert!(!is_refused(shard, &[set("d", "123")]));
-}

@@ -35,6 +35,10 @@ use crate::replication::{LocalNode, system};
 /// log entries per interval.
 const AUDIT_PAUSE: Duration = Duration::from_secs(1);
 
+/// Maximum number of denials of one kind that a node logs while any node has the space alarm
+/// raised. They take less than 100 KB. The others wait in the queue, which merges and counts them.
+const ALARM_DENIALS_MAX: usize = 128;
+
 /// Window in milliseconds for deduplicating audit events. The same change arrives once per shard
 /// and per attempt.
 const AUDIT_REPEAT_MS: u64 = 60_000;
@@ -73,10 +77,16 @@ pub fn queue_denial(access: &AccessControl, kind: AuditKind, from: Origin, what:
 
 /// Writes denials to the log until the node shuts down.
 pub async fn flush_denials(access: Weak<AccessControl>, waiting: Arc<AuditQueue>) {
+    let mut under_alarm = [0; AuditKind::ALL.len()];
     loop {
         for (kind, events) in waiting.take().await {
             let Some(access) = access.upgrade() else { return };
-            if append(&access, kind, &events, |last| events.last() == Some(last)).await.is_err() {
+            let count = &mut under_alarm[kind as usize];
+            let is_alarmed = !access.node.space.alarmed().is_empty();
+            *count = if is_alarmed { *count + events.len() } else { 0 };
+            if *count > ALARM_DENIALS_MAX
+                || append(&access, kind, &events, |last| events.last() == Some(last)).await.is_err()
+            {
                 events.into_iter().for_each(|event| waiting.add(kind, event));
             }
         }

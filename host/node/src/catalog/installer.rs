@@ -200,6 +200,12 @@ pub async fn store_component<Read: Future<Output = Result<ComponentPart, ErrorRe
     version: CatalogVersion,
     read: impl Fn(u64) -> Read,
 ) -> Result<(), ErrorReply> {
+    // A new shard would refuse the part, but only after each attempt has added it to its log.
+    let header = replica.reader.header();
+    if header.space_alarm.is_some() && !header.router.has(replica.id) {
+        return Err(unavailable(Refusal::DiskFull));
+    }
+
     let mut offset = 0;
     loop {
         let ComponentPart { total, bytes } = read(offset).await?;

@@ -36,9 +36,9 @@ use crate::catalog::plan::{
     REVISION_MAX, altered_table, check_key_scope, key_scope, plan_table, read_table, schemas_of,
 };
 use crate::functions::{compile_everywhere, manifest_of, staged};
-use crate::peer::ComponentSource;
+use crate::peer::{ComponentSource, SpaceReport};
 use crate::replica::Replica;
-use crate::replication::synced_leader;
+use crate::replication::{LocalNode, synced_leader};
 
 /// How long a change is checked again while the catalog keeps it from committing. This is longer
 /// than a job normally pauses writes, during which no component is added.
@@ -47,6 +47,9 @@ const RECHECK_TIME: Duration = Duration::from_secs(30);
 /// The pause before such a check. It doubles up to the second bound.
 const RECHECK_PAUSE_MIN: Duration = Duration::from_millis(2);
 const RECHECK_PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// The copies of a new component that each replica writes: in its log, its state and its snapshot.
+const COMPONENT_COPIES: u64 = 3;
 
 /// One request.
 struct Submission<'a> {
@@ -201,11 +204,8 @@ impl Submission<'_> {
             },
             Source::Alias(_) | Source::Rollback => return Err(Refusal::ComponentUnknown.into()),
         };
-        // Every node will store the component, and cannot refuse it once it is in the catalog.
-        let mut members = node.map().placement.nodes.clone().into_keys();
-        let is_alarmed = members.any(|member| node.space.reported(member) == Some(true));
-        if is_alarmed && !deployment.is_dry_run {
-            return Err(Refusal::DiskFull.into());
+        if !deployment.is_dry_run {
+            check_space(node, bytes.len() as u64)?;
         }
         let manifest = manifests.get(hash, manifest_of(node, bytes)).await?;
         Ok(Component { manifest, source })
@@ -418,6 +418,25 @@ impl Submission<'_> {
         };
         Ok(self.replica.propose(encode(&entry)).await?)
     }
+}
+
+/// Fails unless every node has space for a new component. Each shard stores it, and cannot refuse
+/// it once it is in the catalog.
+fn check_space(node: &LocalNode, bytes: u64) -> Result<(), Refusal> {
+    let map = node.map();
+    for member in map.placement.nodes.keys() {
+        let shards = node.router().all().filter(|shard| map.placement.hosts(*member, *shard));
+        let needed = COMPONENT_COPIES * bytes * shards.count() as u64;
+        match node.space.reported(*member) {
+            Some(SpaceReport::Low { .. }) => return Err(Refusal::DiskFull),
+            Some(SpaceReport::Sufficient { available }) if available < needed => {
+                tracing::warn!(needed, available, "{member} lacks the disk space for a component");
+                return Err(Refusal::DiskFull);
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Fails if a job must make progress first. The client then waits for that job.

@@ -45,7 +45,7 @@ use crate::node::serve::serve;
 use crate::peer::{MemberTransport, Membership, NetworkTiming, PlacementMap};
 use crate::reads::WatchLag;
 use crate::replica::{HeldResources, NodeClock, Replica};
-use crate::replication::{LocalNode, ReplicaOpener, local_leader};
+use crate::replication::{LocalNode, ReplicaOpener, failure_of, local_leader};
 use crate::{access, cross_shard, monitoring, placement, replication};
 
 /// How long to wait for all shards in a new cluster to elect leaders. After that the node reports
@@ -309,10 +309,17 @@ impl ShardedRaftNode {
     /// Restores part of a backup into a shard, before the node starts serving. There is no timeout,
     /// because apply can wait for a flush for minutes on a slow machine.
     pub async fn restore(&self, shard: ShardId, part: RestoredPart) -> Result<(), ErrorReply> {
-        let replica = local_leader(&self.features.node, shard)?;
+        let node = &self.features.node;
+        let replica = local_leader(node, shard)?;
         let command = Command::Restore(Box::new(part));
         let entry = replica.encoded_entry(Caller::LOCAL, None, command);
-        let outcome = replica.propose_offline(entry).await?;
+        let outcome = match replica.propose_offline(entry).await {
+            Ok(outcome) => outcome,
+            Err(_) if let Some(reason) = node.disk_failure() => {
+                return Err(failure_of(node, reason));
+            }
+            Err(error) => return Err(error.into()),
+        };
         match decode(&outcome) {
             Ok(Outcome::Restored) => Ok(()),
             Ok(Outcome::Refused(refusal)) => {

@@ -83,7 +83,7 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
         }
         PeerMessage::Protocol => reply(features.protocol.load(Ordering::Relaxed)),
         PeerMessage::Ping => {
-            reply((node.timing().needed(), node.space.reported(node.id()) == Some(true)))
+            reply((node.timing().needed(), node.space.reported(node.id()).unwrap_or_default()))
         }
         PeerMessage::Dial { address } => reply(placement::can_dial(node, &address).await),
         PeerMessage::Clock => reply(node.clock().machine_ms()),

@@ -44,7 +44,7 @@ use crate::monitoring::{
 use crate::node::dispatch::{Features, dispatch};
 use crate::placement::with_current_addresses;
 use crate::reads::{await_switch, check_layout, check_shard, is_switching, outlives_layout};
-use crate::replication::LocalNode;
+use crate::replication::{LocalNode, check_log_space};
 
 /// A batch that is being served.
 struct Batch<'a> {
@@ -315,6 +315,7 @@ impl<'a> Batch<'a> {
         if self.shard != Some(ShardId::SYSTEM) {
             audit_range::check_reserved(request)?;
         }
+        check_log_space(&self.features.node, request)?;
         Ok(prefixes)
     }
 

@@ -20,7 +20,7 @@ use crate::limits::{
 use crate::peer::leader_message::{LeaderReply, LeaderRequest};
 use crate::peer::message::{
     CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, PeerError, PeerMessage,
-    PlacementMap,
+    PlacementMap, SpaceReport,
 };
 use crate::peer::snapshot_message::{SnapshotPart, SnapshotPartRequest};
 use crate::peer::timing::NetworkTiming;
@@ -70,9 +70,9 @@ impl PeerReplica {
         &self.network.timing
     }
 
-    /// Returns the round-trip time that the peer needs and whether its space alarm is raised, or
-    /// `None` if it does not respond.
-    pub async fn ping(&self) -> Option<(Duration, bool)> {
+    /// Returns the round-trip time that the peer needs and the state of its disk, or `None` if it
+    /// does not respond.
+    pub async fn ping(&self) -> Option<(Duration, SpaceReport)> {
         self.send(Purpose::Raft, PeerMessage::Ping, PING_WAIT).await.ok()
     }
 

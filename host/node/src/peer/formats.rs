@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::peer::leader_message::LeaderReply;
 use crate::peer::message::AppendReply;
 use crate::peer::message::{
-    CompileReply, ConfirmedShard, DigestReply, Envelope, PeerError, PlacementMap,
+    CompileReply, ConfirmedShard, DigestReply, Envelope, PeerError, PlacementMap, SpaceReport,
 };
 use crate::peer::snapshot_message::{SnapshotPart, SnapshotProgress};
 
@@ -32,5 +32,5 @@ pub enum PeerFormats {
     Profiles(Vec<ProfileId>),
     Confirmed(Vec<ConfirmedShard>),
     Moved(Vec<String>),
-    Ping((Duration, bool)),
+    Ping((Duration, SpaceReport)),
 }

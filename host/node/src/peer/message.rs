@@ -103,7 +103,7 @@ pub enum PeerMessage {
     Reverted {
         acknowledged: LogId,
     },
-    /// Measures the round-trip time. Returns the node's `NetworkTiming::needed` and space alarm.
+    /// Measures the round-trip time. Returns `NetworkTiming::needed` and a [`SpaceReport`].
     Ping,
     /// Asks the node to dial a node that wants to join. Returns true if it answers.
     Dial {
@@ -112,6 +112,23 @@ pub enum PeerMessage {
     /// Waits briefly for the replica to apply this entry. Returns true if it has.
     Applies {
         index: u64,
+    },
+}
+
+/// What a node's disk demands of the leaders of its shards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SpaceReport {
+    /// Nothing: the disk cannot be measured, or the node has halted or is unreachable.
+    #[default]
+    Unconstrained,
+    /// The disk has this many free bytes above its reserve.
+    Sufficient { available: u64 },
+    /// The node has raised the space alarm.
+    Low {
+        /// See [`aspen_core::state::SpaceAlarm::allowance`].
+        allowance: u32,
+        /// True while the Raft logs have grown as much as the reserve allows.
+        is_log_full: bool,
     },
 }
 

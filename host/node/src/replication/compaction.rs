@@ -19,7 +19,8 @@
 //! Raft postpones a whole purge while it is sending any of those entries to a follower. At twice
 //! the total limit, the node therefore cancels such appends, and the follower gets a snapshot.
 //!
-//! Under the space alarm, logs are kept much shorter and vacuums run every few seconds.
+//! Under the space alarm, the total limit is a part of the reserve, and vacuums run every few
+//! seconds.
 //!
 //! Otherwise guarantees that the total log size stays within the limit plus half the total state
 //! size. Writes can temporarily exceed either bound between checks or during a snapshot. Once a
@@ -55,15 +56,16 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
         let works = |replica: &Arc<Replica>| replica.reader.failed().is_none();
         let replicas: Vec<Arc<Replica>> = node.replicas().filter(works).collect();
         let logs: Vec<LogBytes> = replicas.iter().map(|replica| replica.log_bytes()).collect();
-        let all = logs.iter().map(|log| log.all);
+        let all: u64 = logs.iter().map(|log| log.all).sum();
+        node.space.observe_logs(all);
         let bytes_max = node.opener().log_bytes_max;
-        let is_overrun = all.sum::<u64>() / LOG_OVERRUN_FACTOR
-            > LogBytes::all_max(&logs, bytes_max)
-            && !is_injected(Bug::PinLog);
+        let mut all_max = LogBytes::all_max(&logs, bytes_max);
         let mut cuts = cuts(&logs, bytes_max);
         if let Some(slack) = node.space.alarm_slack() {
             tighten(&mut cuts, &logs, slack);
+            all_max = all_max.min(slack);
         }
+        let is_overrun = all / LOG_OVERRUN_FACTOR > all_max && !is_injected(Bug::PinLog);
         for (replica, cut) in replicas.iter().zip(cuts) {
             let can_flush = node.space.can_flush(replica.reader.unflushed_bytes());
             let is_needed =
@@ -128,12 +130,17 @@ fn cuts(logs: &[LogBytes], bytes_max: u64) -> Vec<PurgePlan> {
     cuts
 }
 
-/// Limits the logs to a total of `slack` bytes since their snapshots, for the space alarm.
+/// Limits the logs to a total of `slack` bytes, for the space alarm.
 fn tighten(cuts: &mut [PurgePlan], logs: &[LogBytes], slack: u64) {
+    let is_over = logs.iter().map(|log| log.all).sum::<u64>() > slack;
     for (cut, log) in cuts.iter_mut().zip(logs) {
         let share = slack / logs.len() as u64;
         cut.snapshot |= log.since_snapshot > share;
         cut.keep = cut.keep.min(share / LOG_KEPT_DIVISOR);
+        // Only a full purge overrides a follower that is behind.
+        if is_over && log.all > share {
+            cut.keep = 0;
+        }
     }
 }
 
@@ -207,6 +214,16 @@ mod tests {
                 logs[0] = log(0, since, state);
                 assert_eq!(cuts(&logs, 1024 * MIB)[0].snapshot, since > bound, "{logs:?}");
             }
+        }
+    }
+
+    #[test]
+    fn logs_beyond_the_slack_of_the_alarm_are_purged_in_full() {
+        for (kept, keep) in [(60, MIB / 2), (70, 0)] {
+            let logs = [log(kept, 0, 8000), log(1, 0, 0)];
+            let mut plans = cuts(&logs, 1024 * MIB);
+            tighten(&mut plans, &logs, 64 * MIB);
+            assert_eq!([plans[0].keep, plans[1].keep], [keep, MIB / 2]);
         }
     }
 

@@ -20,7 +20,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::HEARTBEAT_ROUND_TRIPS;
-use crate::peer::Measurement;
+use crate::peer::{Measurement, SpaceReport};
 use crate::replication::events::Outages;
 use crate::replication::local_node::LocalNode;
 use crate::replication::system;
@@ -50,6 +50,7 @@ pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
         let net = node.opener().net(ShardId::SYSTEM);
         let peers = peers(&node);
         let space = node.space.clone();
+        space.retain_reports(|id| id == node.id() || peers.contains_key(&id));
         let is_member = node.map().placement.nodes.contains_key(&node.id());
         drop(node);
         net.timing.update(|known| known.peers.retain(|id, _| peers.contains_key(id)));
@@ -60,8 +61,11 @@ pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
             let space = space.clone();
             running.push(async move {
                 let ping = || async {
-                    let (needed, is_alarmed) = peer.ping().await?;
-                    space.report(id, is_alarmed && !is_injected(Bug::IgnorePeerSpace));
+                    let (needed, mut report) = peer.ping().await?;
+                    if is_injected(Bug::IgnorePeerSpace) {
+                        report = SpaceReport::Unconstrained;
+                    }
+                    space.report(id, report);
                     Some(needed)
                 };
                 (id, measure(previous, ping).await)
@@ -80,7 +84,7 @@ pub async fn measure_round_trips(node: Weak<LocalNode>, heartbeat: Duration) {
                 outages.observe(id, measured.is_some());
             }
             if outages.is_down(id) {
-                space.report(id, false);
+                space.report(id, SpaceReport::Unconstrained);
             }
             net.timing.update(|known| {
                 known.peers.remove(&id);

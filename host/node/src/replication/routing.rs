@@ -13,6 +13,7 @@ use aspen_core::codec::encoded_len;
 use aspen_core::ids::{LayoutId, ShardId};
 use aspen_net::limits::BULK_BYTES_MIN;
 use aspen_protocol::{Consistency, ErrorReply};
+use aspen_store::is_disk_full;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
@@ -128,7 +129,7 @@ fn next_address(node: &LocalNode, shard: ShardId, attempt: usize) -> Option<Stri
 ///
 /// Guarantees that a rejection names the replicas or leader to contact instead, if known.
 pub fn local_replica(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, ErrorReply> {
-    let failed = |reason| Err(ErrorReply::Failed { reason });
+    let failed = |reason| Err(failure_of(node, reason));
     if let Some(replica) = node.replica(shard) {
         replica.reader.failed().map_or(Ok(replica), failed)
     } else if let Some(reason) = node.waiting(shard) {
@@ -145,6 +146,10 @@ pub fn local_replica(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, E
 /// its peers.
 pub fn local_leader(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, ErrorReply> {
     let replica = local_replica(node, shard)?;
+    // Raft stops with the log, which would otherwise be reported as a lost quorum.
+    if let Some(reason) = node.opener().log.failed() {
+        return Err(failure_of(node, reason));
+    }
     if !node.knows_time(shard) {
         return Err(ErrorReply::NotLeader { leader: None });
     }
@@ -156,6 +161,14 @@ pub fn local_leader(node: &LocalNode, shard: ShardId) -> Result<Arc<Replica>, Er
         let is_live = replica.live_leader().is_some();
         Err(ErrorReply::NotLeader { leader: replica.leader_address().filter(|_| is_live) })
     }
+}
+
+/// Returns the error for a failure of this node's storage.
+pub fn failure_of(node: &LocalNode, mut reason: String) -> ErrorReply {
+    if is_disk_full(&reason) {
+        reason = format!("the disk of {} is full: {reason}", node.id());
+    }
+    ErrorReply::Failed { reason }
 }
 
 /// Like [`local_leader`], but waits until every acknowledged call is applied locally.

@@ -17,18 +17,42 @@ use aspen_protocol::SpaceStatus;
 use aspen_store::DiskSpace;
 
 use crate::limits::{SPACE_MARGIN_BYTES, SPACE_MARGIN_DIVISOR};
+use crate::peer::SpaceReport;
 
 /// Under the space alarm, the reserve grows by the margin divided by this, and the logs may grow by
 /// the same amount between snapshots.
 const SPACE_SLACK_DIVISOR: u64 = 4;
 
-/// The latest measurement of this node's disk, and the alarms of all nodes.
+/// Under the space alarm, the logs are full once they have grown by this multiple of the slack,
+/// which is half of the margin. Snapshots normally keep them within the slack.
+const LOG_GROWTH_FACTOR: u64 = 2;
+
+/// The allowances of a node's replicas add up to the margin divided by this. Five kinds of state
+/// have one each, and a snapshot copies them, so together they take about half of the margin.
+const ALLOWANCE_DIVISOR: u64 = 16;
+
+/// The smallest allowance, which is enough for a few consumers of 256 shards.
+const ALLOWANCE_BYTES_MIN: u32 = 16 << 10;
+
+/// The latest measurement of this node's disk, and the reports of all nodes.
 #[derive(Default)]
 pub struct NodeSpace {
     status: Mutex<SpaceStatus>,
     is_blocked: AtomicBool,
+    /// Set while this node's alarm is raised.
+    logs: Mutex<Option<LogGrowth>>,
     /// The latest report of each node, including this one.
-    alarms: Mutex<BTreeMap<NodeId, bool>>,
+    reports: Mutex<BTreeMap<NodeId, SpaceReport>>,
+    /// False if none of `reports` has a full log. Every write checks this.
+    has_full_log: AtomicBool,
+}
+
+/// The growth of this node's Raft logs under the alarm.
+#[derive(Clone, Copy)]
+struct LogGrowth {
+    /// Their least total size since the alarm was raised.
+    least: u64,
+    is_full: bool,
 }
 
 impl NodeSpace {
@@ -67,21 +91,84 @@ impl NodeSpace {
         !is_alarmed || DiskSpace { total, free }.fits_briefly(2 * memtable_bytes)
     }
 
-    /// Returns whether `node` is running with its alarm raised, or `None` before its first report.
-    pub fn reported(&self, node: NodeId) -> Option<bool> {
-        self.alarms.lock().get(&node).copied()
+    /// Records the total size of the Raft logs.
+    pub fn observe_logs(&self, bytes: u64) {
+        let slack = self.alarm_slack();
+        let mut logs = self.logs.lock();
+        // Only growth uses the reserve. The logs may have been large when the alarm was raised.
+        let least = logs.map_or(bytes, |earlier| earlier.least.min(bytes));
+        let growth = bytes - least;
+        *logs = slack.map(|slack| LogGrowth { least, is_full: growth > LOG_GROWTH_FACTOR * slack });
     }
 
-    /// Records whether `node` is running with its alarm raised.
-    pub fn report(&self, node: NodeId, is_alarmed: bool) {
-        self.alarms.lock().insert(node, is_alarmed);
+    /// Returns the report of this node, which has this many replicas.
+    pub fn own_report(&self, replicas: usize) -> SpaceReport {
+        let SpaceStatus { total, free, reserve, is_alarmed, .. } = self.status();
+        if total == 0 {
+            return SpaceReport::Unconstrained;
+        }
+        if !is_alarmed {
+            return SpaceReport::Sufficient { available: free.saturating_sub(reserve) };
+        }
+        let share = margin(total) / ALLOWANCE_DIVISOR / replicas.max(1) as u64;
+        let allowance = (share as u32).max(ALLOWANCE_BYTES_MIN);
+        let is_log_full = self.logs.lock().is_some_and(|logs| logs.is_full);
+        SpaceReport::Low { allowance, is_log_full }
     }
 
-    /// Returns the next state of a shard's alarm. A new leader keeps an alarm until it knows the
-    /// state of every voter.
-    pub fn shard_alarm(&self, is_raised: bool, voters: impl IntoIterator<Item = NodeId>) -> bool {
-        voters.into_iter().any(|voter| self.reported(voter).unwrap_or(is_raised))
+    /// Returns the latest report of `node`, or `None` before its first one.
+    pub fn reported(&self, node: NodeId) -> Option<SpaceReport> {
+        self.reports.lock().get(&node).copied()
     }
+
+    /// Records a report of `node`.
+    pub fn report(&self, node: NodeId, report: SpaceReport) {
+        let mut reports = self.reports.lock();
+        reports.insert(node, report);
+        self.has_full_log.store(reports.values().any(is_log_full), Ordering::Relaxed);
+    }
+
+    /// Discards the reports of the nodes that have left the cluster.
+    pub fn retain_reports(&self, is_member: impl Fn(NodeId) -> bool) {
+        self.reports.lock().retain(|node, _| is_member(*node));
+    }
+
+    /// Returns the nodes that are running with their alarm raised.
+    pub fn alarmed(&self) -> Vec<NodeId> {
+        self.nodes_where(|report| matches!(report, SpaceReport::Low { .. }))
+    }
+
+    /// Returns the nodes whose logs must not grow. Takes no lock if there are none.
+    pub fn with_full_logs(&self) -> Vec<NodeId> {
+        if !self.has_full_log.load(Ordering::Relaxed) {
+            return vec![];
+        }
+        self.nodes_where(is_log_full)
+    }
+
+    fn nodes_where(&self, condition: impl Fn(&SpaceReport) -> bool) -> Vec<NodeId> {
+        let reports = self.reports.lock();
+        reports.iter().filter(|(_, report)| condition(report)).map(|(node, _)| *node).collect()
+    }
+
+    /// Returns the allowance that a shard's members need, or `None` if they need no alarm. A new
+    /// leader keeps the `current` one until it knows the state of every member.
+    pub fn shard_allowance(
+        &self,
+        current: Option<u32>,
+        members: impl IntoIterator<Item = NodeId>,
+    ) -> Option<u32> {
+        let allowances = members.into_iter().filter_map(|member| match self.reported(member) {
+            Some(SpaceReport::Low { allowance, .. }) => Some(allowance),
+            Some(SpaceReport::Unconstrained | SpaceReport::Sufficient { .. }) => None,
+            None => current,
+        });
+        allowances.min()
+    }
+}
+
+fn is_log_full(report: &SpaceReport) -> bool {
+    matches!(report, SpaceReport::Low { is_log_full: true, .. })
 }
 
 fn margin(total: u64) -> u64 {
@@ -123,16 +210,40 @@ mod tests {
     }
 
     #[test]
-    fn voter_that_has_not_reported_neither_raises_nor_clears_an_alarm() {
+    fn member_that_has_not_reported_neither_raises_nor_clears_an_alarm() {
         let space = NodeSpace::default();
-        let voters = [1, 2].map(NodeId::new);
-        let next = || [false, true].map(|is_raised| space.shard_alarm(is_raised, voters));
-        space.report(voters[0], false);
-        assert_eq!(next(), [false, true]);
-        for is_alarmed in [true, false] {
-            space.report(voters[1], is_alarmed);
-            assert_eq!(next(), [is_alarmed; 2]);
+        let members = [1, 2].map(NodeId::new);
+        let next = || [None, Some(9)].map(|current| space.shard_allowance(current, members));
+        space.report(members[0], SpaceReport::Sufficient { available: 1 });
+        assert_eq!(next(), [None, Some(9)]);
+        space.report(members[1], SpaceReport::Low { allowance: 5, is_log_full: false });
+        assert_eq!(next(), [Some(5); 2]);
+        space.report(members[1], SpaceReport::Unconstrained);
+        assert_eq!(next(), [None; 2]);
+    }
+
+    #[test]
+    fn allowances_of_all_replicas_are_a_small_part_of_the_reserve() {
+        let space = NodeSpace::default();
+        let reserve = space.update(DiskSpace { total: 256 << 20, free: 0 }, 0).reserve;
+        for replicas in [2, 9, 257] {
+            let SpaceReport::Low { allowance, .. } = space.own_report(replicas) else { panic!() };
+            assert!(u64::from(allowance) * replicas as u64 <= reserve / 16, "{replicas}");
         }
+    }
+
+    #[test]
+    fn log_is_full_once_it_has_grown_by_half_of_the_margin() {
+        let space = NodeSpace::default();
+        let node = NodeId::new(1);
+        space.update(DiskSpace { total: 1 << 30, free: 0 }, 0);
+        for (mib, is_full) in [(500, false), (628, false), (629, true), (1, false), (130, true)] {
+            space.observe_logs(mib << 20);
+            space.report(node, space.own_report(1));
+            assert_eq!(space.with_full_logs() == [node], is_full, "{mib}");
+        }
+        space.retain_reports(|_| false);
+        assert!(space.with_full_logs().is_empty(), "a removed node delays no write");
     }
 
     #[test]

@@ -2,25 +2,28 @@
 //!
 //! ```text
 //! n2 has less free space than its reserve, and says so in its responses to pings
-//! n1 leads a shard in which n2 votes, and proposes SpaceAlarm(true)
-//! every replica refuses the later entries that add data, until SpaceAlarm(false)
+//! n1 leads a shard that n2 has a replica of, and proposes SpaceAlarm with n2's allowance
+//! every replica refuses the later entries that add data, until SpaceAlarm(None)
 //! ```
 //!
 //! Guarantees that free space affects outcomes only through the log. A node that is unreachable or
-//! has halted raises no alarm, so the others continue without it. The system group is exempt, so
-//! nodes can still be added and removed. Out of scope: reclaiming space (`compaction.rs`).
+//! has halted raises no alarm, so the others continue without it. A refused write still uses the
+//! log, so writes wait while a node reports full logs. Out of scope: what the alarm refuses
+//! (`aspen_core::apply`), and reclaiming space (`compaction.rs`).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use aspen_core::entry::{Command, Outcome};
-use aspen_core::ids::{Caller, NodeId, ShardId};
+use aspen_core::ids::{Caller, NodeId};
+use aspen_core::key::{Value, is_consumer_key};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Operation, Transact, WriteOp};
-use aspen_protocol::SpaceStatus;
+use aspen_protocol::{ErrorReply, Request, SpaceStatus};
 use aspen_store::DiskSpace;
 use openraft::async_runtime::WatchReceiver;
 
+use crate::peer::SpaceReport;
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
 use crate::replication::periodic::PeriodicWork;
@@ -37,37 +40,79 @@ pub async fn monitor_space(node: Weak<LocalNode>) {
     let mut work = PeriodicWork::new(node, SPACE_CHECK_INTERVAL).starting_now();
     while let Some(node) = work.next_pass().await {
         measure(&node);
-        let is_running = node.disk_failure().is_none();
-        node.space.report(node.id(), node.space.status().is_alarmed && is_running);
+        let report = match node.disk_failure() {
+            Some(_) => SpaceReport::Unconstrained,
+            None => node.space.own_report(node.replicas().count()),
+        };
+        node.space.report(node.id(), report);
         work.start(
             &node,
-            |replica| must_toggle(&node, replica),
+            |replica| must_change(&node, replica),
             |replica| {
-                let wanted = is_wanted(&node, &replica);
+                let wanted = wanted_allowance(&node, &replica);
                 propose_alarm(replica, wanted)
             },
         );
     }
 }
 
-/// Returns true if a shard's alarm disagrees with its voters' disks, and this node can change it.
-fn must_toggle(node: &LocalNode, replica: &Replica) -> bool {
-    replica.id != ShardId::SYSTEM
-        && is_wanted(node, replica) != is_raised(replica)
-        && node.serves(replica.id)
-        && replica.has_quorum()
+/// Returns true if a shard's alarm disagrees with its members' disks, and this node can change it.
+fn must_change(node: &LocalNode, replica: &Replica) -> bool {
+    let differs = match (current_allowance(replica), wanted_allowance(node, replica)) {
+        // Each change grants a new allowance. If it at least halves, their sum is bounded.
+        (Some(current), Some(wanted)) => wanted <= current / 2,
+        (current, wanted) => current != wanted,
+    };
+    differs && node.serves(replica.id) && replica.has_quorum()
 }
 
-fn is_wanted(node: &LocalNode, replica: &Replica) -> bool {
-    let members = replica.raft.metrics().borrow_watched().membership_config.clone();
-    let voters = members.membership().voter_ids().map(NodeId::new);
-    node.space.shard_alarm(is_raised(replica), voters)
+fn wanted_allowance(node: &LocalNode, replica: &Replica) -> Option<u32> {
+    let config = replica.raft.metrics().borrow_watched().membership_config.clone();
+    let members = config.membership();
+    // A learner stores every entry too.
+    let ids = members.voter_ids().chain(members.non_write_voter_ids()).map(NodeId::new);
+    node.space.shard_allowance(current_allowance(replica), ids)
 }
 
-async fn propose_alarm(replica: Arc<Replica>, is_raised: bool) {
-    let entry = replica.encoded_entry(Caller::LOCAL, None, Command::SpaceAlarm(is_raised));
+fn current_allowance(replica: &Replica) -> Option<u32> {
+    replica.reader.header().space_alarm.map(|alarm| alarm.allowance)
+}
+
+async fn propose_alarm(replica: Arc<Replica>, allowance: Option<u32>) {
+    let entry = replica.encoded_entry(Caller::LOCAL, None, Command::SpaceAlarm(allowance));
     // After a failure, this leader or the next one tries again.
     let _ = replica.propose(entry).await;
+}
+
+/// Rejects a write that would add to the full logs of a node. The client retries it, and succeeds
+/// once snapshots have caught up. Deletes, consumers' cursors and administration never wait.
+pub fn check_log_space(node: &LocalNode, request: &Request) -> Result<(), ErrorReply> {
+    for member in node.space.with_full_logs() {
+        let must_wait = match request {
+            Request::Write { shard, command, .. } => {
+                may_store_data(command) && node.map().placement.hosts(member, *shard)
+            }
+            Request::CrossShard { transact, .. } => data_values(transact).next().is_some(),
+            Request::CrossShardCall { .. } => true,
+            _ => false,
+        };
+        if must_wait {
+            let reason = format!(
+                "the disk of {member} is nearly full, so writes wait until its log is compacted: \
+                 see `aspen status`"
+            );
+            return Err(ErrorReply::Unavailable { reason });
+        }
+    }
+    Ok(())
+}
+
+fn may_store_data(command: &Command) -> bool {
+    match command {
+        Command::Transact(transact) => data_values(transact).next().is_some(),
+        Command::Call(_) | Command::SetTimer(_) | Command::Bind { .. } => true,
+        _ => false,
+    }
 }
 
 /// Under the alarm, replaces a large write with its refusal, so that it does not fill the log. The
@@ -79,7 +124,7 @@ pub fn shed_large_write(replica: &Replica, command: Command) -> Command {
         Command::WriteForJob(write) => write.checks_quotas && is_large_put(&write.transact),
         _ => false,
     };
-    if is_large && is_raised(replica) {
+    if is_large && current_allowance(replica).is_some() {
         Command::Conclude(Box::new(Outcome::Refused(Refusal::DiskFull)))
     } else {
         command
@@ -87,19 +132,22 @@ pub fn shed_large_write(replica: &Replica, command: Command) -> Command {
 }
 
 fn is_large_put(transact: &Transact) -> bool {
-    let mut bytes = 0;
-    for operation in transact.operations() {
-        match operation {
-            Operation::Write(WriteOp::Set { value, .. }) => bytes += value.as_bytes().len(),
-            Operation::Write(WriteOp::Delete { .. }) => return false,
-            _ => {}
-        }
-    }
-    bytes > ALARM_WRITE_BYTES_MAX
+    let bytes: usize = data_values(transact).map(|value| value.as_bytes().len()).sum();
+    bytes > ALARM_WRITE_BYTES_MAX && !transact.operations().any(is_delete)
 }
 
-fn is_raised(replica: &Replica) -> bool {
-    replica.reader.status().header.space_alarm
+fn is_delete(operation: &Operation) -> bool {
+    matches!(operation, Operation::Write(WriteOp::Delete { .. }))
+}
+
+/// Returns the values that a transaction sets, without the cursors of consumers.
+fn data_values(transact: &Transact) -> impl Iterator<Item = &Value> {
+    transact.operations().filter_map(|operation| match operation {
+        Operation::Write(WriteOp::Set { key, value, .. }) if !is_consumer_key(key.as_bytes()) => {
+            Some(value)
+        }
+        _ => None,
+    })
 }
 
 fn measure(node: &LocalNode) {

@@ -14,7 +14,7 @@ use aspen_core::ids::{CatalogVersion, Revision};
 use aspen_core::key::Key;
 use aspen_core::placement::LayoutChange;
 use aspen_core::reshard_export::{self, Export};
-use aspen_core::state::Header;
+use aspen_core::state::{Catalog, Header};
 use aspen_core::view::HostError;
 use aspen_protocol::request::Resharding;
 use aspen_protocol::{ErrorReply, ReshardStatus};
@@ -66,11 +66,19 @@ pub async fn status(
 ) -> Result<ReshardStatus, ErrorReply> {
     let replica = synced_leader(node, shard).await?;
     let bytes = replica.reader.record_bytes();
+    let mut shared_bytes = 0;
+    if plan.is_some() && shard == Catalog::SHARD {
+        let read = replica
+            .reader
+            .offload(|reader| reader.read(|view, _| reshard_export::shared_bytes(view)));
+        shared_bytes = read.await.map_err(failed)?;
+    }
     let status = replica.reader.inspect(move |_, resident, header| {
         let leases = &resident.leases;
         Ok(ReshardStatus {
             keys: header.keys,
             bytes,
+            shared_bytes,
             leases: leases.len() as u64,
             split_lease: plan
                 .and_then(|change| reshard_export::split_lease(leases, &change, shard)),
@@ -142,8 +150,12 @@ impl Source<'_> {
         };
         let found = replica.reader.fold_changes(after, (BTreeSet::new(), 0), collect).await;
         let Ok(((keys, bytes), read)) = found.map_err(self.failed())? else {
+            let remedy = match replica.reader.header().space_alarm {
+                Some(_) => ", because a node is low on disk space: free up space, and",
+                None => ":",
+            };
             let reason =
-                format!("{shard} has discarded changes that were not copied: reshard again");
+                format!("{shard} has discarded changes that were not copied{remedy} reshard again");
             let is_lost = self.hold()? == after;
             return Err(if is_lost {
                 ReshardError::Impossible(reason)

@@ -2,7 +2,7 @@
 
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Outcome, ReshardStep};
-use aspen_core::ids::{CatalogVersion, ShardId};
+use aspen_core::ids::{CatalogVersion, NodeId, ShardId};
 use aspen_core::placement::LayoutChange;
 use aspen_core::refusal::Refusal;
 
@@ -26,14 +26,16 @@ pub async fn propose(
     shard: ShardId,
     step: ReshardStep,
 ) -> Result<Applied, ReshardError> {
+    // The target would refuse the records, but only after each attempt has added them to its log.
+    if matches!(step, ReshardStep::Import(_)) && alarmed_host(node, shard).is_some() {
+        return Err(low_on_space(node, shard));
+    }
     let command = Command::Reshard(change, step.into());
     let layout = node.router().layout();
     let reply = propose_on(node, (shard, layout), command, RESHARD_STEP_WAIT).await;
     let outcome = reply.and_then(|(outcome, _)| decode(&outcome).ok());
     match outcome.ok_or_else(|| unresponsive(shard))? {
-        Outcome::Refused(Refusal::DiskFull) => Err(ReshardError::Blocked(format!(
-            "a node of {shard} is low on disk space: see `aspen status`"
-        ))),
+        Outcome::Refused(Refusal::DiskFull) => Err(low_on_space(node, shard)),
         Outcome::Refused(Refusal::JobRunning { id }) => Err(ReshardError::Impossible(format!(
             "schema change {id} is running: wait for it, and reshard again; if a tenant started \
              it, a larger budget makes it finish sooner"
@@ -44,6 +46,18 @@ pub async fn propose(
         Outcome::Resharded { is_done, catalog } => Ok(Applied { is_done, catalog }),
         _ => Err(ReshardError::Outdated),
     }
+}
+
+/// Returns a node of `shard` that has raised the space alarm.
+fn alarmed_host(node: &LocalNode, shard: ShardId) -> Option<NodeId> {
+    let map = node.map();
+    node.space.alarmed().into_iter().find(|id| map.placement.hosts(*id, shard))
+}
+
+fn low_on_space(node: &LocalNode, shard: ShardId) -> ReshardError {
+    let alarmed = alarmed_host(node, shard);
+    let name = alarmed.map_or_else(|| format!("a node of {shard}"), |id| id.to_string());
+    ReshardError::Blocked(format!("{name} is low on disk space: see `aspen status`"))
 }
 
 pub fn unresponsive(shard: ShardId) -> ReshardError {

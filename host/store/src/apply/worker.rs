@@ -284,7 +284,7 @@ impl ApplyWorker {
         }
         let log = self.shared.live.lock().status.change_log;
         // With a small retention, most change sets expire in memory and are never written.
-        let is_retained = log.retention.bytes >= self.memtable_bytes_max as u64;
+        let is_retained = log.bytes_max() >= self.memtable_bytes_max as u64;
         if is_retained && !self.flusher.is_running() && self.shared.failed().is_none() {
             self.flusher.spill(self.state.spill(), log.horizon);
         }

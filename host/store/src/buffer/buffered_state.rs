@@ -251,7 +251,7 @@ impl BufferedState {
         let mut live = self.live.lock();
         self.bytes.replaced += live.commit(batch, changes, digests, self.progress, &self.resident);
         live.active_bytes = self.held_bytes();
-        let retained = live.status.change_log.retention.bytes as usize;
+        let retained = live.status.change_log.bytes_max() as usize;
         live.expired_bytes = self.unspilled_bytes().saturating_sub(retained);
         Ok(())
     }
