@@ -14,8 +14,14 @@ use futures::future::try_join_all;
 use crate::error::Error;
 use crate::handles::Admin;
 
-/// The disk space that a replica needs per byte of its records: the state, and its snapshot.
-const DISK_FACTOR: u64 = 2;
+/// The approximate size of the state of a shard without records.
+const EMPTY_SHARD_BYTES: u64 = 128 << 10;
+
+/// The size of a replica's write-ahead log: one flush, and what awaits a checkpoint.
+const RECENT_WRITES_BYTES: u64 = 192 << 20;
+
+/// The size up to which a Raft log may be as large as its state, instead of half as large.
+const SMALL_SHARD_LOG_BYTES: u64 = 512 << 20;
 
 /// What a reshard would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +37,8 @@ pub struct ReshardPlan {
     pub moving_keys: u64,
     /// The expected size of those keys on disk, in bytes per replica.
     pub moving_bytes: u64,
-    /// The disk space that each receiving node needs until the job ends.
+    /// The disk space that each receiving node needs until the job ends. This includes each new
+    /// shard's copy of the components and the replicated tables.
     pub nodes: Vec<ReshardSpace>,
     /// The reasons that the reshard would be refused.
     pub problems: Vec<String>,
@@ -88,8 +95,9 @@ impl Admin<'_> {
         let share = |total: u64| total / u64::from(of) * u64::from(moving);
         plan.keys = all.iter().map(|it| it.keys).sum();
         plan.moving_keys = plan.keys * u64::from(moving) / u64::from(of);
-        plan.moving_bytes = share(all.iter().map(|it| it.bytes).sum());
-        for (node, needed) in needed_space(&placement, change, plan.moving_bytes) {
+        let shared: u64 = all.iter().map(|status| status.shared_bytes).sum();
+        plan.moving_bytes = share(all.iter().map(|it| it.bytes.saturating_sub(shared)).sum());
+        for (node, needed) in needed_space(&placement, change, plan.moving_bytes, shared) {
             let measured = space.get(&node).filter(|space| space.total > 0);
             let available = measured.map(|space| space.free.saturating_sub(space.reserve));
             plan.nodes.push(ReshardSpace { node, needed, available });
@@ -181,14 +189,38 @@ impl Admin<'_> {
     }
 }
 
-/// Returns the bytes that each node needs for the targets' copies.
-fn needed_space(placement: &Placement, change: LayoutChange, bytes: u64) -> BTreeMap<NodeId, u64> {
+/// Returns the bytes that each node needs for the targets, among which the `moving` bytes are
+/// divided. A new shard also gets all of the `shared` bytes.
+fn needed_space(
+    placement: &Placement,
+    change: LayoutChange,
+    moving: u64,
+    shared: u64,
+) -> BTreeMap<NodeId, u64> {
     let targets = Vec::from_iter(change.shards().filter(|shard| change.is_target(*shard)));
+    let grows = change.new_shards().next().is_some();
+    let mut bytes = moving / targets.len() as u64;
+    if grows {
+        bytes += shared + EMPTY_SHARD_BYTES;
+    }
+
     let mut needed = BTreeMap::new();
     for replicas in targets.iter().filter_map(|shard| placement.replicas(*shard)) {
         for node in &replicas.target {
-            *needed.entry(*node).or_default() += DISK_FACTOR * bytes / targets.len() as u64;
+            // A node's reserve includes its largest shard. A new shard is smaller than a source.
+            let has_larger = grows && change.from.all().any(|shard| placement.hosts(*node, shard));
+            let more_reserve = if has_larger { 0 } else { bytes };
+            *needed.entry(*node).or_insert(more_reserve) += replica_space(bytes);
         }
     }
     needed
+}
+
+/// Returns the most disk space that a replica uses to receive `bytes` of records; see
+/// `docs/operations/disk-space.md`.
+fn replica_space(bytes: u64) -> u64 {
+    let state_and_snapshot = 2 * bytes;
+    let write_ahead_log = bytes.min(RECENT_WRITES_BYTES);
+    let raft_log = bytes.min(SMALL_SHARD_LOG_BYTES).max(bytes / 2);
+    state_and_snapshot + write_ahead_log + raft_log
 }

@@ -104,6 +104,24 @@ async fn call_reads_its_own_copy_and_check_repairs_it() {
 }
 
 #[tokio::test]
+async fn reshard_plan_counts_a_whole_copy_for_each_new_shard() {
+    let (cluster, client) = start(&[], 0).await;
+    let before = client.admin().plan_reshard(64).await.unwrap().nodes[0].needed;
+    let rows = (0..500).map(|id| named(row(id, "red", None, id))).collect();
+    assert_eq!(client.tables().import(ITEM, rows, ImportMode::Insert).await.unwrap(), []);
+    let after = client.admin().plan_reshard(64).await.unwrap().nodes[0].needed;
+
+    let copy = stored(&client, &format!("copy/{{{}}}/", copy_tag(ShardId::new(0)))).await;
+    let bytes: usize = copy
+        .iter()
+        .map(|item| item.key.as_bytes().len() + item.record.value.as_bytes().len())
+        .sum();
+    // Each of the 61 new shards has the copy in its state and in its snapshot.
+    assert!(bytes > 0 && after >= before + 61 * 2 * bytes as u64, "{before}, {after}, {bytes}");
+    cluster.stop().await;
+}
+
+#[tokio::test]
 async fn writers_on_different_shards_conflict() {
     let (cluster, client) = start(&[], 0).await;
     let insert = |home| execute(&client, home, Insert, row(1, "red", None, home));
