@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use aspen_client::Client;
+use aspen_client::{Client, ConsumerOptions, KeyRange, WatchFrom};
 use aspen_testbed::SmallDisk;
 use futures::future::try_join_all;
 use tokio_real::time::timeout;
@@ -73,6 +73,56 @@ fn process_node_reclaims_space_after_another_process_fills_the_disk() {
         space.f_bavail * space.f_frsize > 35 << 20
     });
     server.interrupt();
+}
+
+#[test]
+fn process_consumer_starts_and_commits_under_the_space_alarm() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(directory.path(), 96).unwrap();
+    let dir = disk.path().join("node");
+    let server = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
+    ok(&dir, &["put", "order/1", "new"]);
+    eventually("the node has ballast", || dir.join("ballast").exists());
+    // The reserve of this disk is at least 24 MiB.
+    let space = rustix::fs::statvfs(&dir).unwrap();
+    let filler = vec![0; (space.f_bavail * space.f_frsize) as usize - (16 << 20)];
+    std::fs::write(disk.path().join("other"), filler).unwrap();
+    let large = "v".repeat(2_000);
+    eventually("the alarm is raised", || run(&dir, &["put", "probe", &large]).0 == 10);
+
+    let ticket = std::fs::read_to_string(dir.join("ticket")).unwrap();
+    tokio_real::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(&ticket).await.unwrap();
+        let options = ConsumerOptions::default().from(WatchFrom::Start);
+        let mut consumer = client.consumer("mailer", KeyRange::prefix("order/"), options).unwrap();
+        assert_eq!(consumer.recv().await.unwrap().changes.len(), 1);
+        consumer.commit(client.transaction()).await.unwrap();
+    });
+    server.interrupt();
+}
+
+#[test]
+fn process_restore_onto_a_full_disk_says_so() {
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().join("node");
+    let backup = directory.path().join("backup");
+    let server = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "1"]);
+    let ticket = std::fs::read_to_string(dir.join("ticket")).unwrap();
+    tokio_real::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(&ticket).await.unwrap();
+        for key in 0..25 {
+            client.put(format!("old/{key}"), vec![1; 9 * VALUE_BYTES]).await.unwrap();
+        }
+    });
+    ok(&dir, &["backup", path(&backup), "--rate", "max"]);
+    server.interrupt();
+
+    let small = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(small.path(), 16).unwrap();
+    let new = disk.path().join("node");
+    let (code, _, errors) = run(&new, &["backup", "restore", "--data", path(&new), path(&backup)]);
+    assert!(code == 10 && errors.contains("the disk is full"), "{errors}");
+    assert!(!errors.contains("majority"), "{errors}");
 }
 
 #[test]

@@ -13,9 +13,9 @@ use serde_json::json;
 use crate::commands::auth::quota::check_key_limit;
 use crate::commands::backup::{BACKUP_HELP, secret_keys};
 use crate::commands::common::backup_bar::Bar;
+use crate::commands::common::full_disk::unless_disk_fails;
 use crate::commands::common::serving::{compile_in_subprocess, interruptible, keep_files_private};
 use crate::commands::common::values::{now, past};
-use crate::commands::data::import::wait_for_disk_failure;
 use crate::failure::Failure;
 use crate::print::{bytes_json, emit};
 use aspen_backup::{Files, Restorable, Restored};
@@ -100,11 +100,10 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         if components > 0 && !json {
             eprintln!("compiling {components} components; large ones can take a minute each");
         }
-        let restored = tokio_real::select! {
-            biased;
-            failure = wait_for_disk_failure(node) => return Err(failure),
-            restored = restore_point.restore(node, paused, |size| bar.add(size)) => restored?,
+        let work = async {
+            restore_point.restore(node, paused, |size| bar.add(size)).await.map_err(Failure::from)
         };
+        let restored = unless_disk_fails(node, work).await?;
         let client = node.client().await?;
         for quota in client.admin().quotas().await?.iter().filter(|_| shards.is_some()) {
             if let Err(problem) = check_key_limit(&quota.prefix, quota.limit.keys, &node.router()) {

@@ -1,4 +1,4 @@
-//! Waits for a failed disk to recover so that the node can restart.
+//! Waits for a failed disk to recover so that the node can restart, or reports it to a command.
 //!
 //! Each node keeps a ballast file, as in CockroachDB, and deletes it when its disk is full. That
 //! usually frees enough space to restart and serve deletes under the space alarm.
@@ -11,6 +11,8 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
+use aspen_client::{ErrorKind, Refusal};
+use aspen_node::ShardedRaftNode;
 use aspen_store::is_disk_full;
 use rustix::fs::{FallocateFlags, fallocate};
 use tokio_real::task::spawn_blocking;
@@ -21,6 +23,9 @@ use aspen_server::server::Server;
 
 /// The interval at which a node checks its disk.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The interval at which a command that fills a new node checks its disk.
+const FILL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Disk space needed for startup plus a few batches of maximum-size entries.
 const FREE_BYTES: usize = 8 << 20;
@@ -86,6 +91,52 @@ pub async fn restart_with_retry<T>(
 fn may_clear(reason: &str) -> bool {
     let signs = ["Input/output error", "disk I/O error"];
     is_disk_full(reason) || signs.iter().any(|words| reason.contains(words))
+}
+
+/// Runs `work`, which fills a new node, and reports a full or failed disk as such. The error of
+/// `work` would blame a lost quorum, or its client would keep waiting for another node.
+pub async fn unless_disk_fails<T>(
+    node: &ShardedRaftNode,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let failure = tokio_real::select! {
+        biased;
+        done = work => match done {
+            Ok(value) => return Ok(value),
+            Err(failure) => failure,
+        },
+        failure = wait_for_disk_failure(node) => return Err(failure),
+    };
+    if let Some(failure) = disk_failure(node) {
+        return Err(failure);
+    }
+    // The space alarm's remedies apply only to a running cluster.
+    if failure.message.contains(&Refusal::DiskFull.to_string()) {
+        return Err(out_of_space("the disk is nearly full"));
+    }
+    Err(failure)
+}
+
+async fn wait_for_disk_failure(node: &ShardedRaftNode) -> Failure {
+    loop {
+        if let Some(failure) = disk_failure(node) {
+            return failure;
+        }
+        sleep(FILL_POLL_INTERVAL).await;
+    }
+}
+
+fn disk_failure(node: &ShardedRaftNode) -> Option<Failure> {
+    let reason = node.disk_failure()?;
+    if is_disk_full(&reason) {
+        return Some(out_of_space(&format!("the disk is full: {reason}")));
+    }
+    Some(Failure::other(format!("{reason}\ncheck the disk, and run the command again")))
+}
+
+fn out_of_space(reason: &str) -> Failure {
+    let message = format!("{reason}\nfree disk space, and run the command again");
+    Failure::new(ErrorKind::ResourceExhausted, message)
 }
 
 /// Creates the ballast file if it is missing, unless that could raise the space alarm. Deletes it

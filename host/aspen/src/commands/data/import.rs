@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use aspen_client::{
     Client, Error, ErrorKind, Expectation, Key, Read as Expected, Transact, Value, WriteOp,
@@ -25,6 +24,7 @@ use futures::future::join_all;
 use serde_json::{Value as Json, json};
 
 use self::filter::Filter;
+use crate::commands::common::full_disk::unless_disk_fails;
 use crate::commands::common::serving::keep_files_private;
 use crate::commands::keys::Force;
 use crate::failure::Failure;
@@ -103,36 +103,17 @@ pub async fn bootstrap(data: &Path, options: &Import) -> Result<(), Failure> {
     let notes = Notes::default();
     let entries = entries(&options.file, &notes)?;
     let fill = async |node: &ShardedRaftNode| {
-        let client = node.client().await?;
-        tokio_real::select! {
-            done = import(&client, entries, options) => done.map_err(|failure| {
-                // The space alarm's remedies apply only to a running cluster.
-                let is_full = failure.message == aspen_client::Refusal::DiskFull.to_string();
-                if is_full { out_of_space("the disk is nearly full") } else { failure }
-            }),
-            failure = wait_for_disk_failure(node) => Err(failure),
-        }
+        let work = async {
+            let client = node.client().await?;
+            import(&client, entries, options).await
+        };
+        unless_disk_fails(node, work).await
     };
     let shards = options.shards.unwrap_or_else(|| default_shards(1));
     let filled = init_filled(data, shards, REPLICATION_FACTOR_DEFAULT, fill).await;
     report(options, filled?, &notes)?;
     eprintln!("start the cluster: aspen node --data {}", data.display());
     Ok(())
-}
-
-/// Waits until the node's disk fails. Without this check, the client would keep waiting for another
-/// node.
-pub async fn wait_for_disk_failure(node: &ShardedRaftNode) -> Failure {
-    loop {
-        if let Some(reason) = node.disk_failure() {
-            return out_of_space(&reason);
-        }
-        tokio_real::time::sleep(Duration::from_millis(100)).await;
-    }
-}
-
-fn out_of_space(reason: &str) -> Failure {
-    Failure::other(format!("{reason}\nfree disk space, and run the command again"))
 }
 
 fn report(options: &Import, (written, existed): (u64, u64), notes: &Notes) -> Result<(), Failure> {
