@@ -11,6 +11,7 @@ mod map;
 mod invariants;
 mod zones;
 mod balance;
+mod removal;
 mod change;
 
 pub use crate::key::TABLE_PREFIX;

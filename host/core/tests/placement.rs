@@ -3,8 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use aspen_core::ids::{Name, NodeId, ShardId};
-use aspen_core::placement::{Placement, PlacementChange, PlacementError};
+use aspen_core::ids::{LayoutId, Name, NodeId, ShardId};
+use aspen_core::placement::{
+    Placement, PlacementChange, PlacementError, ReshardPhase, ShardLayout,
+};
 use proptest::prelude::*;
 
 fn id(node: u64) -> NodeId {
@@ -54,25 +56,147 @@ fn removal_that_lowers_the_fault_tolerance_needs_force() {
     assert!(refused.contains("replica count to 2"), "{refused}");
 }
 
-#[test]
-fn removing_the_failed_replacement_of_a_healthy_node_needs_force_or_a_spare() {
-    let remove = |node, force| PlacementChange::RemoveNode { node: id(node), force };
-    let add = |node| PlacementChange::AddNode { address: address(node) };
-    let alive = |nodes: &[u64]| nodes.iter().copied().map(id).collect();
+fn remove(node: u64, force: bool) -> PlacementChange {
+    PlacementChange::RemoveNode { node: id(node), force }
+}
+
+fn alive(nodes: &[u64]) -> BTreeSet<NodeId> {
+    nodes.iter().copied().map(id).collect()
+}
+
+/// Returns three nodes with three replicas, of which n3 is being replaced by n4.
+fn replacing() -> Placement {
     let mut placement = cluster(3, 4, 3);
-    for change in [add(4), remove(3, false)] {
+    for change in [PlacementChange::AddNode { address: address(4) }, remove(3, false)] {
         placement.change(&change, &all(&placement)).unwrap();
     }
-    let refused = placement.change(&remove(4, false), &alive(&[1, 2, 3])).unwrap_err().to_string();
-    assert!(refused.contains("healthy replica of s0 on n3"), "{refused}");
-    placement.clone().change(&remove(4, true), &alive(&[1, 2, 3])).unwrap();
-    placement.clone().change(&remove(4, false), &alive(&[1, 2])).unwrap();
+    placement
+}
 
-    for change in [add(5), remove(4, false)] {
-        placement.change(&change, &alive(&[1, 2, 3, 5])).unwrap();
+/// Returns the nodes that remain after the lost nodes have been removed in turn.
+fn members_after(mut placement: Placement, lost: &[u64], force: bool) -> BTreeSet<NodeId> {
+    for node in lost {
+        let running = &all(&placement) - &alive(lost);
+        placement.change(&remove(*node, force), &running).unwrap();
     }
     arrive(&mut placement);
-    assert_eq!(placement.counts(), [1, 2, 5].map(|node| (id(node), 4)).into());
+    all(&placement)
+}
+
+#[test]
+fn removing_the_failed_replacement_of_a_healthy_node_cancels_the_replacement() {
+    assert_eq!(members_after(replacing(), &[4], false), alive(&[1, 2, 3]));
+    assert_eq!(members_after(replacing(), &[4], true), alive(&[1, 2]));
+    assert_eq!(members_after(replacing(), &[4, 3], false), alive(&[1, 2]));
+
+    // The loss of a third node also makes n3 necessary.
+    assert_eq!(members_after(replacing(), &[1], false), alive(&[2, 3, 4]));
+    assert_eq!(members_after(replacing(), &[1, 4], false), alive(&[2, 3]));
+    assert_eq!(members_after(replacing(), &[4, 1], true), alive(&[2, 3]));
+
+    let mut placement = replacing();
+    placement.change(&PlacementChange::AddNode { address: address(5) }, &alive(&[])).unwrap();
+    assert_eq!(members_after(placement, &[4], false), alive(&[1, 2, 5]));
+}
+
+#[test]
+fn raise_of_the_replica_count_survives_the_loss_of_every_destination() {
+    let mut placement = cluster(7, 1, 1);
+    placement
+        .change(&PlacementChange::Factor { factor: 5, force: false }, &all(&placement))
+        .unwrap();
+    assert_eq!(members_after(placement, &[2, 3, 4, 5], false), alive(&[1, 6, 7]));
+}
+
+#[test]
+fn destination_that_may_be_a_voter_is_not_dropped() {
+    let shard = ShardId::new(0);
+    let mut placement = cluster(3, 1, 1);
+    let move_to_n2 = PlacementChange::Move { shard, from: None, to: id(2) };
+    placement.change(&move_to_n2, &all(&placement)).unwrap();
+    assert_eq!(placement.groups_to_probe(id(2), false, &alive(&[1, 3])), [shard]);
+    let refused = placement.change_probed(&remove(2, true), &alive(&[1, 3]), &[shard].into());
+    assert_eq!(refused, Err(PlacementError::MayBeVoter { node: id(2), shard }));
+
+    placement.change(&remove(2, false), &all(&placement)).unwrap();
+    assert!(!placement.remove_drained() && placement.hosts(id(2), shard));
+    arrive(&mut placement);
+    assert!(placement.has_removed(id(2)));
+}
+
+const S1: ShardId = ShardId::new(1);
+
+fn reshard(placement: &mut Placement, shards: u16) {
+    placement.change(&PlacementChange::Reshard { shards }, &all(placement)).unwrap();
+}
+
+/// Returns a cluster whose s1 is outside the layout, and shares as few nodes with s0 as possible.
+fn shrunk(nodes: u64, factor: u8) -> Placement {
+    let mut placement = cluster(nodes, 2, factor);
+    reshard(&mut placement, 1);
+    let job = placement.reshard.as_mut().unwrap();
+    job.phase = ReshardPhase::Done;
+    placement.layouts.push(ShardLayout { router: job.change.to, ..ShardLayout::default() });
+    placement
+}
+
+#[test]
+fn shard_outside_the_layout_gets_a_new_group_if_it_has_lost_its_quorum() {
+    for (nodes, factor, lost) in [(3, 1, &[2][..]), (5, 3, &[4, 5][..]), (8, 5, &[6, 7, 8][..])] {
+        let before = shrunk(nodes, factor);
+        let running = &all(&before) - &alive(lost);
+        let mut placement = before.clone();
+        placement.change(&PlacementChange::Rebalance, &running).unwrap();
+        placement.change(&PlacementChange::Factor { factor: 1, force: true }, &running).unwrap();
+        assert_eq!(placement.shards[1], before.shards[1], "no change waits for it");
+
+        placement = before.clone();
+        for node in lost {
+            placement.change(&remove(*node, false), &running).unwrap();
+        }
+        placement.assert_follows(&before);
+        placement.remove_drained();
+        assert!(placement.is_settled());
+        assert_eq!(all(&placement), running);
+        assert_eq!(placement.shards[1].now.len(), usize::from(factor));
+        assert_eq!(placement.generation(S1), LayoutId::new(2));
+
+        reshard(&mut placement, 2);
+        assert_eq!(placement.reshard.unwrap().change.to.layout(), LayoutId::new(3));
+    }
+}
+
+#[test]
+fn group_is_kept_if_it_has_a_quorum_or_keys() {
+    let mut placement = shrunk(5, 3);
+    placement.change(&remove(5, true), &alive(&[1, 2, 3, 4])).unwrap();
+    assert_eq!(placement.generation(S1), LayoutId::FIRST);
+
+    let refused = cluster(3, 2, 1).change(&remove(2, true), &alive(&[1, 3]));
+    assert!(matches!(refused, Err(PlacementError::NoMajority { .. })), "{refused:?}");
+}
+
+#[test]
+fn group_that_stalls_in_a_move_is_replaced() {
+    let mut placement = shrunk(3, 1);
+    placement.change(&remove(2, false), &all(&placement)).unwrap();
+    assert_eq!(placement.shards[1].target, [id(3)]);
+
+    let mut lost_source = placement.clone();
+    lost_source.change(&remove(2, false), &alive(&[1, 3])).unwrap();
+    assert_eq!(lost_source.shards[1].now, [id(3)]);
+
+    // The destination was lost after it had become a voter.
+    placement.change_probed(&remove(3, false), &alive(&[1, 2]), &[S1].into()).unwrap();
+    assert_eq!(placement.shards[1].now, [id(1)]);
+}
+
+#[test]
+fn replacing_the_group_of_a_target_cancels_the_growth() {
+    let mut placement = cluster(3, 1, 1);
+    reshard(&mut placement, 2);
+    placement.change(&remove(2, false), &alive(&[1, 3])).unwrap();
+    assert_eq!(placement.reshard.unwrap().phase, ReshardPhase::Canceling);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use aspen_core::ids::{CatalogVersion, LayoutId, LeaseId, Revision, ShardId, Time
 use aspen_core::key::KeyRange;
 use aspen_core::placement::{LayoutChange, ShardRouter};
 use aspen_core::refusal::Refusal;
-use aspen_core::state::{Retention, State};
+use aspen_core::state::{Header, Retention, State};
 use aspen_core::transaction::{Expiry, WriteOp};
 use aspen_core::view::{Record, View};
 
@@ -161,4 +161,21 @@ fn settings_of_an_abandoned_attempt_are_refused() {
     let settings =
         |attempt| ReshardStep::Settings(Settings { sealed_by: attempt, ..Settings::default() });
     assert_eq!([job.step(settings(1)), job.step(settings(2))], [OVER, DONE]);
+}
+
+#[test]
+fn replacement_group_reuses_no_session_and_joins_no_earlier_job() {
+    let mut shard = Shard::empty(1, 2);
+    shard.model.set_header(Header::of_replacement(LayoutId::new(2)));
+    let opened = shard.entry(None, Command::OpenSession);
+    assert!(matches!(opened, Outcome::SessionOpened { session } if session.get() > 1 << 40));
+
+    let router =
+        |shards, layout| ShardRouter::new(shards).unwrap().with_layout(LayoutId::new(layout));
+    let begin = |from, to| {
+        Command::Reshard(LayoutChange { from, to }, ReshardStep::Begin { attempt: 1 }.into())
+    };
+    assert_eq!(shard.entry(None, begin(router(2, 0), router(1, 1))), OVER);
+    assert!(!shard.model.header().router.has(shard.id));
+    assert_ne!(shard.entry(None, begin(router(1, 1), router(2, 3))), OVER);
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use aspen_core::apply::{AppliedEntry, apply};
 use aspen_core::entry::Entry;
 use aspen_core::function::Functions;
+use aspen_core::ids::LayoutId;
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::sync::Mutex;
 use aspen_core::view::View;
@@ -38,7 +39,7 @@ impl Replay {
     /// Starts a replay from the snapshot in directory `from`. `config` must specify an empty
     /// directory, and its `purged` field is ignored.
     pub fn open(from: &Path, config: StateConfig) -> Result<Replay, StoreError> {
-        let StateConfig { dir, shard, router, identity, .. } = config;
+        let StateConfig { dir, shard, router, generation, identity, .. } = config;
         let owner = Owner { identity, shard };
         let none = StateFile::new(&dir, 0);
         let file = match snapshot::current(from) {
@@ -48,19 +49,20 @@ impl Replay {
             }
             None => recovery::create(none.next(), &owner, router)?,
         };
-        Self::of(file)
+        Self::of(file, generation)
     }
 
     /// Resumes from the state in `config.dir`, as a restarting replica would. The directory is
     /// modified, so it must be a copy. The change log is not needed and may be corrupt.
     pub fn resume(config: StateConfig) -> Result<Replay, StoreError> {
-        let StateConfig { dir, shard, router, identity, purged, .. } = config;
+        let StateConfig { dir, shard, router, generation, identity, purged, .. } = config;
         let owner = Owner { identity, shard };
         let snapshots = Snapshots::open(&dir)?;
-        Self::of(recovery::recover(&dir, &owner, router, purged, &snapshots, false)?)
+        Self::of(recovery::recover(&dir, &owner, router, purged, &snapshots, false)?, generation)
     }
 
-    fn of(mut file: SqliteState) -> Result<Replay, StoreError> {
+    fn of(mut file: SqliteState, generation: LayoutId) -> Result<Replay, StoreError> {
+        file.progress.begin_generation(generation);
         let live = Arc::new(Mutex::new(LiveState::new(&file, None, &Default::default())));
         let state = BufferedState::new(&mut file, live.clone())?;
         Ok(Replay { state, file, live })

@@ -14,10 +14,10 @@ pub mod zones;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use aspen_client::{Client, ProfileId, Profiles};
+use aspen_client::{Client, ErrorKind, ProfileId, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::limits::REPLICATION_FACTORS;
-use aspen_core::placement::{PlacedNode, PlacementError, Replicas};
+use aspen_core::placement::{PlacedNode, Placement, PlacementError, Replicas};
 use aspen_net::PeerAddr;
 use aspen_protocol::{ClusterInfo, ReplicaStatus};
 use clap::Subcommand;
@@ -81,8 +81,8 @@ pub enum Cluster {
         #[arg(value_parser = node_number)]
         node: u64,
         /// Remove a healthy node even if another node is down or its replicas cannot be moved
-        /// elsewhere, or if a shard would no longer tolerate the loss of a zone. Also needed to
-        /// remove a healthy node's failed replacement, if no other node can take over.
+        /// elsewhere, or if a shard would no longer tolerate the loss of a zone. When removing a
+        /// healthy node's failed replacement, do not cancel the removal of the healthy node.
         #[arg(long)]
         force: bool,
         /// Do not wait until the node is removed.
@@ -169,29 +169,7 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
         Cluster::Status { shards, json } => status(client, *shards, *json).await,
         Cluster::AddNode { address, json } => add(client, address, *json).await,
         Cluster::RemoveNode { node, force, no_wait, json } => {
-            let node = NodeId::new(*node);
-            if *force {
-                client.admin().force_remove_node(node).await?
-            } else {
-                client.admin().remove_node(node).await?
-            }
-            let is_gone = |info: &ClusterInfo| !info.placement.nodes.contains_key(&node);
-            match wait(client, *no_wait, is_gone).await {
-                // The command connected with the removed node's ticket, which is no longer valid.
-                Err(failure) if failure.message.contains(&aspen_node::removal_notice(node)) => {}
-                waited => waited?,
-            }
-            if node == NodeId::new(1) {
-                eprintln!("aspen: warning: {BOOTSTRAP_TICKET}");
-            } else {
-                eprintln!("{NODE_TIMERS}");
-            }
-            let text = if *no_wait {
-                format!("node {node} is being removed")
-            } else {
-                format!("node {node} is no longer a member; its process can be stopped")
-            };
-            emit(*json, &text, &json!({ "node": node.get(), "removed": !no_wait }))
+            remove_node(client, NodeId::new(*node), *force, *no_wait, *json).await
         }
         Cluster::Upgrade { profile, json } => {
             upgrade(client, profile.map(ProfileId::new), *json).await
@@ -222,6 +200,64 @@ pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
             let info = client.admin().wait_for_placement(|_| true).await?;
             let Some(replicas) = info.placement.replicas(shard) else { return Ok(()) };
             emit(*json, &shard_line(shard, replicas), &shard_json(shard, replicas))
+        }
+    }
+}
+
+async fn remove_node(
+    client: &Client,
+    node: NodeId,
+    force: bool,
+    no_wait: bool,
+    as_json: bool,
+) -> Result<(), Failure> {
+    let before = client.admin().cluster().await?.placement;
+    if force {
+        client.admin().force_remove_node(node).await?;
+    } else {
+        client.admin().remove_node(node).await?;
+    }
+
+    match wait(client, no_wait, |info| !info.placement.is_leaving(node)).await {
+        Ok(Some(info)) if info.placement.nodes.contains_key(&node) => {
+            return Err(Failure::new(ErrorKind::FailedPrecondition, removal_canceled(node)));
+        }
+        Ok(Some(info)) => warn_of_side_effects(&before, &info.placement),
+        Ok(None) => {}
+        // The command connected with the removed node's ticket, which is no longer valid.
+        Err(failure) if failure.message.contains(&aspen_node::removal_notice(node)) => {}
+        Err(failure) => return Err(failure),
+    }
+
+    if node == NodeId::new(1) {
+        eprintln!("aspen: warning: {BOOTSTRAP_TICKET}");
+    } else {
+        eprintln!("{NODE_TIMERS}");
+    }
+    let text = if no_wait {
+        format!("node {node} is being removed")
+    } else {
+        format!("node {node} is no longer a member; its process can be stopped")
+    };
+    emit(as_json, &text, &json!({ "node": node.get(), "removed": !no_wait }))
+}
+
+/// Returns the message for a node that was leaving, and stays.
+pub fn removal_canceled(node: NodeId) -> String {
+    format!("the removal of {node} was canceled, because a lost node made its replicas necessary")
+}
+
+/// Names what the removal of a lost node has canceled or discarded.
+fn warn_of_side_effects(before: &Placement, after: &Placement) {
+    for node in after.staying().filter(|node| before.is_leaving(*node)) {
+        eprintln!("aspen: warning: {}", removal_canceled(node));
+    }
+    for shard in after.groups() {
+        if after.generation(shard) > before.generation(shard) {
+            eprintln!(
+                "aspen: warning: {shard} held no keys and had no quorum; its change log is \
+                 discarded, and a reshard that was copying to it is canceled"
+            );
         }
     }
 }
@@ -387,14 +423,15 @@ fn shard_json(shard: ShardId, replicas: &Replicas) -> Json {
     })
 }
 
-/// Waits until the placement map satisfies `is_there`, and prints progress while waiting.
+/// Waits until the placement map satisfies `is_done`, and prints progress while waiting. Returns
+/// that map, or `None` with `no_wait`.
 async fn wait(
     client: &Client,
     no_wait: bool,
     is_done: impl Fn(&ClusterInfo) -> bool,
-) -> Result<(), Failure> {
+) -> Result<Option<ClusterInfo>, Failure> {
     if no_wait {
-        return Ok(());
+        return Ok(None);
     }
     let started = Instant::now();
     let emit = async {
@@ -411,9 +448,9 @@ async fn wait(
     };
     tokio_real::select! {
         settled = client.admin().wait_for_placement(is_done) => {
-            settled.map(drop).map_err(Failure::from)
+            settled.map(Some).map_err(Failure::from)
         }
-        () = emit => Ok(()),
+        () = emit => Ok(None),
     }
 }
 

@@ -78,7 +78,11 @@ impl Admin<'_> {
 
     /// Moves a node's replicas to other nodes where possible, then removes the node. Removing a
     /// healthy node is rejected if another node is down or if the replicas cannot be moved
-    /// elsewhere. The latter also applies to the failed replacement of a healthy node.
+    /// elsewhere.
+    ///
+    /// Removing a lost node cancels the removal of a healthy one whose replicas no other node can
+    /// take over. If a shard without keys has lost its quorum with the node, its change log is
+    /// discarded, and a reshard that was copying to it is canceled.
     ///
     /// # Errors
     /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.
@@ -87,7 +91,7 @@ impl Admin<'_> {
     }
 
     /// Like [`Self::remove_node`], but proceeds even if the removal reduces fault tolerance. Each
-    /// shard must keep a quorum.
+    /// shard that holds keys must keep a quorum.
     ///
     /// # Errors
     /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.

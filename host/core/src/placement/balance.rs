@@ -26,7 +26,7 @@ impl Placement {
     /// a zone. Returns true if a target changed.
     pub fn spread(&mut self, alive: &BTreeSet<NodeId>) -> bool {
         let mut is_changed = false;
-        for at in self.settled() {
+        for at in self.movable(alive) {
             is_changed |= self.spread_shard(at, alive);
         }
         is_changed
@@ -44,7 +44,9 @@ impl Placement {
     /// per node with as few moves as possible.
     pub(super) fn rebalance(&mut self, alive: &BTreeSet<NodeId>) {
         let mut allowed = vec![vec![]; self.shards.len()];
-        for at in self.settled() {
+        for at in self.movable(alive) {
+            // A shard outside the layout may have missed a reduction of the replication factor.
+            self.trim(at, alive);
             // A shard can be under-replicated if one of its nodes was removed while the replacement
             // node was unreachable.
             self.fill(at, alive);
@@ -141,9 +143,15 @@ impl Placement {
         self.staying().filter(|node| alive.contains(node) && !replicas.contains(node)).collect()
     }
 
-    /// Returns the indexes of the shards that have no move in progress.
-    fn settled(&self) -> Vec<usize> {
-        (0..self.shards.len()).filter(|at| self.shards[*at].is_settled()).collect()
+    /// Returns the indexes of the shards that have no move in progress, and are not stranded.
+    fn movable(&self, alive: &BTreeSet<NodeId>) -> Vec<usize> {
+        let mut movable = vec![];
+        for (at, shard) in self.groups().enumerate() {
+            if self.shards[at].is_settled() && !self.is_stranded(shard, alive) {
+                movable.push(at);
+            }
+        }
+        movable
     }
 }
 

@@ -6,8 +6,8 @@
 //!
 //! Guarantees that a change is rejected if it would leave a shard without a quorum, and that
 //! replica counts per node differ by at most one after `initial` and, within each zone, after
-//! `rebalance`. Decisions depend only on the map and the set of live nodes. Node ids are never
-//! reused. Out of scope: choosing nodes (`balance.rs`).
+//! `rebalance`. Decisions depend only on the map, and on which nodes and groups respond. Node ids
+//! are never reused. Out of scope: choosing nodes (`balance.rs`, `removal.rs`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,11 +15,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use snafu::{OptionExt, Snafu, ensure};
 
+use crate::bug::{Bug, is_injected};
 use crate::ids::{Name, NodeId, ShardId};
 use crate::limits::{NODES_MAX, REPLICATION_FACTORS};
 use crate::placement::balance::swapped;
 use crate::placement::map::key_of;
 use crate::placement::map::{PlacedNode, Placement, Replicas};
+use crate::placement::removal::Removal;
 use crate::placement::reshard::{Reshard, ReshardPhase, ShardLayout};
 use crate::placement::router::{ShardCountError, ShardRouter};
 
@@ -31,12 +33,14 @@ pub enum PlacementChange {
         /// The key and address of the node, `hex@host:port`.
         address: String,
     },
-    /// Move a node's replicas to other nodes where possible, then remove the node.
+    /// Move a node's replicas to other nodes where possible, then remove the node. Removing a lost
+    /// node replaces its groups that are outside the layout and have no quorum. It also cancels the
+    /// removal of a healthy node whose replicas no other node can take over.
     RemoveNode {
         node: NodeId,
         /// Remove a healthy node even if another node is down, or if no other node can take over
-        /// its replicas without making a shard depend on one zone. The latter also applies to the
-        /// failed replacement of a healthy node.
+        /// its replicas without making a shard depend on one zone. When removing a lost node,
+        /// complete the removal of a healthy one even if that reduces fault tolerance.
         force: bool,
     },
     /// Move a replica of a shard.
@@ -115,12 +119,12 @@ pub enum PlacementError {
          use --force"
     ))]
     FewerReplicas { node: NodeId, replicas: usize },
-    /// A failed node was taking over from a healthy one, and no other node can do so.
+    /// A group without a quorum may have made the destination of its move a voter.
     #[snafu(display(
-        "removing {node} would also remove the healthy replica of {shard} on {from}, and reduce \
-         fault tolerance: restart or replace {node}, or use --force"
+        "{shard} has no quorum, and may depend on {node}, to which it was moving: restore the \
+         quorum first; see `aspen status`"
     ))]
-    DropsHealthyReplica { node: NodeId, shard: ShardId, from: NodeId },
+    MayBeVoter { node: NodeId, shard: ShardId },
     /// The shard already has a move in progress.
     #[snafu(display("{shard} is already being moved: wait for the move to complete"))]
     MoveInProgress { shard: ShardId },
@@ -195,7 +199,7 @@ impl Placement {
             let mut on: Vec<NodeId> =
                 (0..each).map(|at| ids[(shard * each + at) % ids.len()]).collect();
             on.sort();
-            Replicas { now: on.clone(), target: on, changes: 0 }
+            Replicas::new(on)
         };
         let shards = (0..usize::from(shards)).map(deal).collect();
         let last_node = ids.last().copied().unwrap_or_default();
@@ -217,10 +221,22 @@ impl Placement {
         change: &PlacementChange,
         alive: &BTreeSet<NodeId>,
     ) -> Result<Option<NodeId>, PlacementError> {
+        self.change_probed(change, alive, &BTreeSet::new())
+    }
+
+    /// Like [`Self::change`]. `stalled` is the set of [`Self::groups_to_probe`] that have failed to
+    /// confirm a quorum.
+    pub fn change_probed(
+        &mut self,
+        change: &PlacementChange,
+        alive: &BTreeSet<NodeId>,
+        stalled: &BTreeSet<ShardId>,
+    ) -> Result<Option<NodeId>, PlacementError> {
         match change {
             PlacementChange::AddNode { address } => self.add_node(address).map(Some),
             PlacementChange::RemoveNode { node, force } => {
-                self.remove_node(*node, *force, alive).map(|()| None)
+                let removal = Removal { node: *node, force: *force, alive, stalled };
+                self.remove_node(removal).map(|()| None)
             }
             PlacementChange::Move { shard, from, to } => {
                 self.move_replica(*shard, *from, *to, alive).map(|()| None)
@@ -257,9 +273,9 @@ impl Placement {
         if let Some(node) = self.staying().find(|node| !alive.contains(node)) {
             return DownDuringReshardSnafu { node }.fail();
         }
-        self.reshard = Some(Reshard::new(self.reshard.as_ref(), from, to));
+        self.reshard = Some(Reshard::new(from, to.with_layout(self.next_layout_id())));
         for at in self.shards.len()..usize::from(shards) {
-            self.shards.push(Replicas { now: vec![], target: vec![], changes: 0 });
+            self.shards.push(Replicas::new(vec![]));
             self.fill(at, alive);
             self.shards[at].now = self.shards[at].target.clone();
         }
@@ -306,52 +322,38 @@ impl Placement {
         Ok(node)
     }
 
-    fn remove_node(
-        &mut self,
-        node: NodeId,
-        force: bool,
-        alive: &BTreeSet<NodeId>,
-    ) -> Result<(), PlacementError> {
+    fn remove_node(&mut self, removal: Removal<'_>) -> Result<(), PlacementError> {
+        let Removal { node, force, alive, stalled } = removal;
         let placed = self.nodes.get(&node).context(NoNodeSnafu { node })?;
         if placed.leaves {
+            // A group may have lost its quorum since the removal began.
+            self.replace_stalled_groups(removal);
             return Ok(());
         }
-        let stay = self.nodes.iter().filter(|(id, it)| **id != node && !it.leaves);
-        ensure!(stay.count() > 0, OnlyNodeSnafu { node });
-        let mut next = self.clone();
-        if let Some(placed) = next.nodes.get_mut(&node) {
-            placed.leaves = true;
-        }
-        for (shard, at) in (0..).map(ShardId::new).zip(0..self.shards.len()) {
-            if !self.shards[at].all().contains(&node) {
+
+        let next = self.plan_removal(removal);
+        ensure!(next.staying().count() > 0, OnlyNodeSnafu { node });
+        for (shard, (old, new)) in self.groups().zip(self.shards.iter().zip(&next.shards)) {
+            if !old.all().contains(&node) || new.generation != old.generation {
                 continue;
             }
-            next.shards[at].target.retain(|other| *other != node);
-            next.fill(at, alive);
-            majority(node, shard, &self.shards[at].now, alive)?;
-            majority(node, shard, &next.shards[at].target, alive)?;
-        }
-        let down = self.nodes.keys().copied().find(|other| !alive.contains(other));
-        if let Some(down) = down.filter(|_| alive.contains(&node) && !force) {
-            return OtherDownSnafu { node, down }.fail();
-        }
-        for (shard, (old, new)) in (0..).map(ShardId::new).zip(self.shards.iter().zip(&next.shards))
-        {
-            let replicas = new.target.len();
-            let is_smaller = replicas < old.target.len();
-            let is_weaker =
-                self.survives_zone_loss(&old.target) && !self.survives_zone_loss(&new.target);
-            if force || !(is_smaller || is_weaker) {
-                continue;
+            if self.is_in_layout(shard) || is_injected(Bug::PinEmptyShard) {
+                majority(node, shard, &old.now, alive)?;
             }
-            if alive.contains(&node) {
-                ensure!(!is_smaller, FewerReplicasSnafu { node, replicas });
-                return NeededInZoneSnafu { node, shard }.fail();
+            majority(node, shard, &new.target, alive)?;
+            // The map would drop this node at once, and it could never return.
+            let may_be_voter = stalled.contains(&shard) && !old.now.contains(&node);
+            ensure!(!may_be_voter, MayBeVoterSnafu { node, shard });
+        }
+
+        if alive.contains(&node) && !force {
+            if let Some(down) = self.nodes.keys().copied().find(|other| !alive.contains(other)) {
+                return OtherDownSnafu { node, down }.fail();
             }
-            // Removing the failed destination of a move still removes the replica at its source.
-            let is_dropped = |it: &NodeId| alive.contains(it) && !new.target.contains(it);
-            if let Some(from) = old.now.iter().copied().find(is_dropped) {
-                return DropsHealthyReplicaSnafu { node, shard, from }.fail();
+            for (shard, (old, new)) in self.groups().zip(self.shards.iter().zip(&next.shards)) {
+                let replicas = new.target.len();
+                ensure!(!self.is_smaller(old, new), FewerReplicasSnafu { node, replicas });
+                ensure!(!self.is_weaker(old, new), NeededInZoneSnafu { node, shard });
             }
         }
         *self = next;
@@ -404,6 +406,9 @@ impl Placement {
         let is_down = |node: &NodeId| !alive.contains(node);
         if factor < self.factor {
             for (shard, replicas) in (0..).map(ShardId::new).zip(&self.shards) {
+                if self.is_stranded(shard, alive) {
+                    continue;
+                }
                 ensure!(replicas.is_settled(), MoveInProgressSnafu { shard });
                 let down: Vec<NodeId> = replicas.now.iter().copied().filter(is_down).collect();
                 if let Some(node) = down.first().filter(|_| 2 * down.len() >= replicas.now.len()) {
@@ -415,7 +420,11 @@ impl Placement {
             return UnreachableSnafu { node }.fail();
         }
         self.factor = factor;
-        for at in 0..self.shards.len() {
+        for (at, shard) in self.groups().enumerate() {
+            // A stranded shard could not complete the change. It catches up in a rebalance.
+            if self.is_stranded(shard, alive) {
+                continue;
+            }
             self.trim(at, alive);
             self.fill(at, alive);
         }

@@ -55,6 +55,10 @@ impl Placement {
         // Tokens and backups name positions in old layouts, and watches read emptied shards.
         assert!(self.layouts.starts_with(&earlier.layouts), "a layout was changed or dropped");
         assert!(self.shards.len() >= earlier.shards.len(), "a shard has lost its Raft group");
+        for shard in earlier.groups() {
+            let has_reverted = self.generation(shard) < earlier.generation(shard);
+            assert!(!has_reverted, "{shard} has returned to a group that was replaced");
+        }
     }
 }
 

@@ -23,7 +23,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::bug::{Bug, is_injected};
-use crate::ids::{Name, NodeId, ShardId};
+use crate::ids::{LayoutId, Name, NodeId, ShardId};
 use crate::placement::reshard::{Reshard, ReshardPhase, ShardLayout};
 use crate::placement::router::ShardRouter;
 
@@ -39,7 +39,7 @@ pub struct Placement {
     pub last_node: NodeId,
     pub nodes: BTreeMap<NodeId, PlacedNode>,
     /// The replicas of each shard, in shard order. A shard that the current layout no longer has
-    /// keeps its Raft group, because watches and retried requests still need it.
+    /// keeps a Raft group, because watches and retried requests still need it.
     pub shards: Vec<Replicas>,
     /// The zones that should lead the shards, most preferred first. Empty for no preference.
     pub leader_zones: Vec<Name>,
@@ -68,8 +68,11 @@ pub struct Replicas {
     pub now: Vec<NodeId>,
     /// The nodes that should have a replica.
     pub target: Vec<NodeId>,
-    /// The number of times that the `now` field has changed since the cluster was bootstrapped.
+    /// The number of times that the `now` field has changed since the group was created.
     pub changes: u64,
+    /// Identifies the shard's Raft group. The first is generation 0. A group that replaces a lost
+    /// one takes the next layout number, and has no state from the layouts and reshards before it.
+    pub generation: LayoutId,
 }
 
 impl PlacedNode {
@@ -80,6 +83,11 @@ impl PlacedNode {
 }
 
 impl Replicas {
+    /// Returns the replicas of a shard's first group, which is yet to be created on `nodes`.
+    pub(super) fn new(nodes: Vec<NodeId>) -> Replicas {
+        Replicas { now: nodes.clone(), target: nodes, changes: 0, generation: LayoutId::FIRST }
+    }
+
     /// True if the replicas are on their target nodes.
     pub fn is_settled(&self) -> bool {
         self.now == self.target
@@ -100,6 +108,32 @@ impl Placement {
     /// Returns the shards that have a Raft group.
     pub fn groups(&self) -> impl Iterator<Item = ShardId> + use<> {
         (0..self.shards.len() as u16).map(ShardId::new)
+    }
+
+    /// True if the current layout has this shard. Any other shard owns no key.
+    pub fn is_in_layout(&self, shard: ShardId) -> bool {
+        self.router().is_some_and(|router| router.has(shard))
+    }
+
+    /// True if the shard is outside the layout, and too few of its nodes are `alive` for a quorum.
+    /// No operation on the cluster waits for such a shard.
+    pub fn is_stranded(&self, shard: ShardId, alive: &BTreeSet<NodeId>) -> bool {
+        let lacks_quorum = |replicas: &Replicas| !has_majority(&replicas.now, alive);
+        !self.is_in_layout(shard) && self.replicas(shard).is_some_and(lacks_quorum)
+    }
+
+    /// Returns the generation of a shard's Raft group; see [`Replicas::generation`].
+    pub fn generation(&self, shard: ShardId) -> LayoutId {
+        self.replicas(shard).map_or(LayoutId::FIRST, |replicas| replicas.generation)
+    }
+
+    /// Returns a number that no layout, reshard or generation has used.
+    pub(super) fn next_layout_id(&self) -> LayoutId {
+        let routers = self.reshard.iter().map(|job| job.change.to).chain(self.router());
+        let layouts = routers.map(|router| router.layout());
+        let generations = self.shards.iter().map(|replicas| replicas.generation);
+        let last = layouts.chain(generations).max().unwrap_or(LayoutId::FIRST);
+        LayoutId::new(last.get() + 1)
     }
 
     /// Returns the number of shards that have keys or are receiving them.
@@ -129,6 +163,11 @@ impl Placement {
 
     pub fn address(&self, node: NodeId) -> Option<&str> {
         Some(&self.nodes.get(&node)?.address)
+    }
+
+    /// True if `node` is being removed.
+    pub fn is_leaving(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|placed| placed.leaves)
     }
 
     /// True if `node` has been removed; ids are never reused. False if the map predates the node.
@@ -170,6 +209,11 @@ impl Placement {
         self.nodes.retain(|id, node| !node.leaves || busy.contains(id));
         self.nodes.len() < before
     }
+}
+
+/// True if more than half of `replicas` are on nodes that are `alive`.
+pub(super) fn has_majority(replicas: &[NodeId], alive: &BTreeSet<NodeId>) -> bool {
+    2 * replicas.iter().filter(|node| alive.contains(node)).count() > replicas.len()
 }
 
 /// Maximum length of a DNS host name.

@@ -15,7 +15,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{LayoutId, Revision, ShardId, Timestamp};
+use crate::ids::{Revision, ShardId, Timestamp};
 use crate::key::Key;
 use crate::placement::router::ShardRouter;
 use crate::placement::table_keys::{first_copy_on, is_shared_key};
@@ -63,10 +63,8 @@ pub struct LayoutChange {
 }
 
 impl Reshard {
-    /// Returns the job that follows `previous` and changes the shard count to that of `to`.
-    pub(super) fn new(previous: Option<&Reshard>, from: ShardRouter, to: ShardRouter) -> Self {
-        let last = previous.map_or(from, |job| job.change.to).layout();
-        let to = to.with_layout(LayoutId::new(last.get() + 1));
+    /// Returns a job that has not begun.
+    pub(super) fn new(from: ShardRouter, to: ShardRouter) -> Self {
         let change = LayoutChange { from, to };
         Self { change, phase: ReshardPhase::Copying, attempt: 0, problem: None }
     }

@@ -12,8 +12,8 @@ use crate::bug::{Bug, is_injected};
 use crate::change::{Change, ChangeSet};
 use crate::digest::Digest;
 use crate::ids::{
-    CatalogVersion, ComponentHash, LeaseId, Name, ProfileId, Revision, SessionId, ShardId,
-    Timestamp,
+    CatalogVersion, ComponentHash, LayoutId, LeaseId, Name, ProfileId, Revision, SessionId,
+    ShardId, Timestamp,
 };
 use crate::key::Key;
 use crate::placement::ShardRouter;
@@ -21,6 +21,10 @@ use crate::state::reshard::{Ownership, ReshardStage, Resharding};
 use crate::state::resident::Resident;
 use crate::state::space_alarm::SpaceAlarm;
 use crate::view::{Alias, Components, HostError, Record, View};
+
+/// The low bits of a session id, which count the sessions of one Raft group. They last for three
+/// years at 10,000 new sessions per second. The high bits are the group's generation.
+const SESSION_COUNTER_BITS: u32 = 40;
 
 /// A shard's counters and metadata, stored with every batch of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +66,19 @@ pub struct Header {
 }
 
 impl Header {
+    /// Returns the first header of a Raft group that replaces a lost one; see
+    /// [`crate::placement::Replicas::generation`].
+    pub fn of_replacement(generation: LayoutId) -> Header {
+        // The shard may have had keys under the cluster's first layout. Only shard 0 has any under
+        // this router, and its group is never replaced.
+        let router = ShardRouter::default();
+        // A late step of an earlier reshard must not return the shard to one of its old layouts.
+        let reshard = Resharding { to: router.with_layout(generation), ..Resharding::default() };
+        // A client may still use a session of the old group.
+        let last_session = SessionId::new(u64::from(generation.get()) << SESSION_COUNTER_BITS);
+        Header { router, reshard, last_session, ..Header::default() }
+    }
+
     /// Returns the keys that scans may visit, or `None` if no record is hidden.
     pub fn ownership(&self) -> Option<Ownership> {
         let Resharding { shard, stage, .. } = self.reshard;

@@ -1,7 +1,7 @@
 //! Decodes peer messages, checks their cluster and shard, and dispatches them to the replica.
 //!
-//! Guarantees that messages for another cluster or for a shard not hosted here are not delivered to
-//! any replica.
+//! Guarantees that messages for another cluster, for a shard not hosted here, or for another
+//! generation of its Raft group are not delivered to any replica.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,14 +30,14 @@ pub async fn serve_peer(features: &Features, from: PeerId, body: Bytes) -> Bytes
 }
 
 async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Bytes, PeerError> {
-    let Envelope { cluster, shard, message } =
+    let Envelope { cluster, shard, generation, message } =
         decode(&body).map_err(|error| PeerError::Malformed { reason: error.to_string() })?;
     drop(body);
     let node = &features.node;
     if cluster != node.cluster() {
         return Err(PeerError::OtherCluster { cluster: node.cluster() });
     }
-    let replica = node.replica(shard);
+    let replica = node.replica(shard).filter(|replica| replica.generation() == generation);
     let replica = replica.as_deref().ok_or(PeerError::NoShard { shard });
     Ok(match message {
         PeerMessage::Append(request) | PeerMessage::AppendNext(request) if has_gap(&request) => {
@@ -148,7 +148,8 @@ async fn serve_leader(
     request: LeaderRequest,
 ) -> LeaderReply {
     let Ok(replica) = local_replica(node, shard) else { return LeaderReply::Unavailable };
-    if !node.knows_time(shard) {
+    // A replica whose group was replaced runs until this node has deleted it.
+    if !node.knows_time(shard) || replica.generation() < node.generation(shard) {
         return LeaderReply::Unavailable;
     }
     if replica.leader() != Some(node.id()) {

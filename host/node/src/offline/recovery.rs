@@ -23,7 +23,7 @@ use aspen_core::access::{ACCESS_KEY, Policy};
 use aspen_core::codec::decode;
 use aspen_core::entry::{Command, ReshardStep};
 use aspen_core::function::Functions;
-use aspen_core::ids::{NodeId, ShardId, Timestamp};
+use aspen_core::ids::{LayoutId, NodeId, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::{LayoutChange, PLACEMENT_KEY, Placement, ShardLayout, ShardRouter};
 use aspen_core::state::Header;
@@ -103,7 +103,9 @@ pub async fn recover(
     let groups = sources.iter().map(RecoverySource::groups).max().unwrap_or_default();
     for shard in (0..groups).map(ShardId::new).chain([ShardId::SYSTEM]) {
         let mut replicas: Vec<_> = sources.iter().map(|it| (it, it.log.shard(shard))).collect();
-        replicas.retain(|(_, log)| log.last().is_some());
+        // The log of a group that was replaced may be longer than that of its successor.
+        let generation = replicas.iter().map(|(_, log)| log.generation()).max();
+        replicas.retain(|(_, log)| log.last().is_some() && Some(log.generation()) == generation);
         replicas.sort_by_key(|(_, log)| std::cmp::Reverse(log.last()));
         // If `acknowledged` is set, the replica is missing entries that it acknowledged.
         let whole = replicas.iter().filter(|(_, log)| log.acknowledged().is_none());
@@ -151,7 +153,11 @@ fn switch_all(
     map: Placement,
     functions: &dyn Functions,
 ) -> io::Result<Option<ShardLayout>> {
-    let reached = shards.iter().map(|it| it.state.header());
+    // A group that has replaced another has no real layout until it joins a reshard.
+    let reached = shards.iter().filter(|it| {
+        it.log.generation() == LayoutId::FIRST || it.state.header().router.has(it.shard)
+    });
+    let reached = reached.map(|it| it.state.header());
     let reached = reached.map(|Header { router, switched: (revision, time), .. }| ShardLayout {
         router,
         revision,
@@ -197,6 +203,7 @@ async fn rebuild(
             ShardId::SYSTEM => ShardRouter::default(),
             _ => router,
         },
+        generation: log.generation(),
         identity: source.identity.store(),
         purged: log.purged(),
         memory: Default::default(),

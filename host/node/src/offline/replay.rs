@@ -105,6 +105,7 @@ fn replay_here(data: &Path, shard: ShardId, index: u64) -> Result<Vec<ReplayRepo
         dir: scratch.path().to_path_buf(),
         shard,
         router: router.context(NoReplicaSnafu { path: data, shard })?,
+        generation: log.shard(shard).generation(),
         identity: identity.store(),
         purged: None,
         memory: Default::default(),

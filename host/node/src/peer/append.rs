@@ -242,6 +242,7 @@ mod tests {
             transport: Arc::new(MemberTransport { wire, membership }),
             cluster: 1,
             shard: ShardId::SYSTEM,
+            generation: Default::default(),
             timing: Arc::new(NetworkTiming::new(&raft_config(&Timing::default(), 1, 1).unwrap())),
         };
         let sent = heartbeat(network.peer(&address.to_string()), PeerMessage::Ping);

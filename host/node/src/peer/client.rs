@@ -41,6 +41,8 @@ pub struct ShardNetwork {
     pub transport: Arc<dyn Transport>,
     pub cluster: u128,
     pub shard: ShardId,
+    /// The generation of the shard's Raft group.
+    pub generation: LayoutId,
     pub timing: Arc<NetworkTiming>,
 }
 
@@ -194,9 +196,9 @@ impl PeerReplica {
         message: PeerMessage,
         deadline: Duration,
     ) -> Result<T, SendError> {
-        let ShardNetwork { cluster, shard, .. } = self.network;
+        let ShardNetwork { cluster, shard, generation, .. } = self.network;
         let node = self.node.ok_or(SendError::Address)?;
-        let body = encode(&Envelope { cluster, shard, message });
+        let body = encode(&Envelope { cluster, shard, generation, message });
         let reply = self.network.transport.request(&node, purpose, body, deadline).await?;
         Ok(decode::<Result<T, PeerError>>(&reply).map_err(|_| SendError::Decode)??)
     }

@@ -101,7 +101,8 @@ fn envelopes() -> Vec<Envelope> {
             LeaderRequest::View(ViewStep::AwaitTransaction(txn)),
         ),
     ];
-    let envelope = |message| Envelope { cluster: 7, shard: ShardId::new(0), message };
+    let generation = Default::default();
+    let envelope = |message| Envelope { cluster: 7, shard: ShardId::new(0), generation, message };
     messages.into_iter().map(envelope).collect()
 }
 
@@ -109,7 +110,8 @@ fn responses() -> Vec<Vec<u8>> {
     let vote = Vote::new_committed(3, 1);
     let stopped = PeerError::Stopped { reason: "why".into() };
     let digest = Digest::new(0x0102_0304_0506_0708);
-    let confirmed = ConfirmedShard { shard: ShardId::new(2), index: 300, ago_ms: 200 };
+    let generation = Default::default();
+    let confirmed = ConfirmedShard { shard: ShardId::new(2), generation, index: 300, ago_ms: 200 };
     vec![
         encode(&Ok::<_, PeerError>(AppendReply::Ok(Some(log_id(300))))),
         encode(&Ok::<_, PeerError>(VoteResponse::<aspen_store::TypeConfig>::new(

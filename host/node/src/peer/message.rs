@@ -25,6 +25,8 @@ pub type AppendReply = StreamAppendResult<TypeConfig>;
 pub struct Envelope {
     pub cluster: u128,
     pub shard: ShardId,
+    /// The generation of the shard's Raft group. A replica of another one ignores the message.
+    pub generation: LayoutId,
     pub message: PeerMessage,
 }
 
@@ -146,6 +148,8 @@ pub struct DigestReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmedShard {
     pub shard: ShardId,
+    /// The generation of the Raft group, within which alone `index` has a meaning.
+    pub generation: LayoutId,
     /// The log index of the confirmed entry.
     pub index: u64,
     /// Milliseconds since the confirmation.

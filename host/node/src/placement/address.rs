@@ -88,7 +88,8 @@ async fn report(node: &LocalNode, member: PeerAddr) -> Vec<PeerAddr> {
     let cluster = node.cluster();
     let shard = ShardId::SYSTEM;
     let message = PeerMessage::Moved { address: node.address() };
-    let body = encode(&Envelope { cluster, shard, message });
+    let generation = node.generation(shard);
+    let body = encode(&Envelope { cluster, shard, generation, message });
     let wire = &node.opener().transport.wire;
     let reply = wire.request(&member, Purpose::Raft, body, PEER_QUERY_WAIT).await;
     let response =

@@ -5,6 +5,7 @@
 //! placement rules (`aspen_core::placement::Placement`) and the resulting moves (`reconcile.rs`).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use aspen_core::ids::{Caller, NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange, PlacementError};
@@ -15,11 +16,15 @@ use aspen_protocol::request::Join;
 use aspen_protocol::{ErrorReply, JoinProof};
 use futures::future::join_all;
 
-use crate::peer::{Operators, parse_address};
+use crate::peer::{LeaderRequest, Operators, parse_address};
 use crate::placement::map::{OPERATORS_KEY, reload_map};
 use crate::placement::version_gate::{PROTOCOL_KEY, may_join};
 use crate::replication::system::{SystemValues, latest, update_reading, write_of};
-use crate::replication::{LocalNode, synced_leader};
+use crate::replication::{LocalNode, send_to_leader, synced_leader};
+
+/// How long a group has to confirm its quorum before a node is removed. This covers an election,
+/// and attempts at two nodes that are down.
+const PROBE_WAIT: Duration = Duration::from_secs(6);
 
 /// Details of a request to add a node.
 #[derive(Clone, Copy, Default)]
@@ -136,6 +141,14 @@ pub async fn change(
         PlacementChange::CancelReshard => BTreeSet::new(),
         _ => alive(node).await,
     };
+    let stalled = match change {
+        PlacementChange::RemoveNode { node: removed, force } => {
+            let groups = node.map().placement.groups_to_probe(removed, force, &alive);
+            stalled_groups(node, groups).await
+        }
+        _ => BTreeSet::new(),
+    };
+    let earlier = node.map();
     let given = Mutex::new(None);
     let invitation = invited.map(invitation_key);
     let mut others = vec![PROTOCOL_KEY, OPERATORS_KEY];
@@ -148,7 +161,7 @@ pub async fn change(
             may_join(values.read::<u32>(PROTOCOL_KEY, reads)?, supported)?;
         }
         let before = placement.clone();
-        let added = placement.change(&change, &alive).map_err(refusal)?;
+        let added = placement.change_probed(&change, &alive, &stalled).map_err(refusal)?;
         placement.assert_follows(&before);
         if let Some(name) = &invitation {
             also.push(use_invitation(name, values.read(name, reads)?, added)?);
@@ -163,6 +176,11 @@ pub async fn change(
         Ok(is_changed)
     };
     let map = update_reading(node, PLACEMENT_KEY, &others, make).await?;
+    for shard in map.placement.groups() {
+        if map.placement.generation(shard) > earlier.placement.generation(shard) {
+            tracing::warn!("{shard} held no keys and had no quorum; its change log is discarded");
+        }
+    }
     let node = given.into_inner();
     Ok((map.epoch, node))
 }
@@ -208,6 +226,15 @@ async fn alive(node: &LocalNode) -> BTreeSet<NodeId> {
     };
     let asked = join_all(map.replicas(ShardId::SYSTEM).into_iter().map(ask)).await;
     asked.into_iter().flatten().collect()
+}
+
+/// Returns those of `groups` whose leader does not confirm a quorum in time.
+async fn stalled_groups(node: &LocalNode, groups: Vec<ShardId>) -> BTreeSet<ShardId> {
+    let probes = groups.into_iter().map(|shard| async move {
+        let reply = send_to_leader(node, shard, LeaderRequest::Members, PROBE_WAIT).await;
+        reply.is_none().then_some(shard)
+    });
+    join_all(probes).await.into_iter().flatten().collect()
 }
 
 fn refusal(error: PlacementError) -> ErrorReply {

@@ -27,11 +27,17 @@ const UNAVAILABLE: &str = "unavailable";
 const OPEN_RETRY_MIN: Duration = Duration::from_secs(1);
 const OPEN_RETRY_MAX: Duration = Duration::from_secs(60);
 
+/// The pause after a failure to delete the files of a replaced group. Each attempt logs a warning.
+const DISCARD_RETRY: Duration = Duration::from_secs(5);
+
 /// Opens the replica of `shard` if it is assigned to this node. Returns true if it is running.
 pub async fn open(node: &Arc<LocalNode>, shard: ShardId) -> bool {
     let _guard = node.changing(shard).lock().await;
     let is_here = shard == ShardId::SYSTEM || node.map().placement.hosts(node.id(), shard);
     if !is_here || node.is_stopping() || node.waiting(shard).is_some() {
+        return false;
+    }
+    if node.opener().stored_generation(shard) != node.generation(shard) {
         return false;
     }
     if node.replica(shard).is_some() {
@@ -163,6 +169,24 @@ pub async fn clear(node: &LocalNode, shard: ShardId) {
                 ),
             );
         }
+    }
+}
+
+/// Deletes what this node has of a Raft group that the map has replaced.
+pub async fn discard_replaced(node: &LocalNode, shard: ShardId) {
+    let _guard = node.changing(shard).lock().await;
+    let generation = node.generation(shard);
+    if node.opener().stored_generation(shard) >= generation {
+        return;
+    }
+    // The log's generation changes last, so a crash never gives the old state to the new group.
+    let mut discarded = delete_replica(node, shard).await;
+    if discarded.is_ok() {
+        discarded = node.opener().reset(shard, generation).await;
+    }
+    if let Err(error) = discarded {
+        node.set_waiting(shard, &format!("replaced, but its files cannot be deleted: {error}"));
+        sleep(DISCARD_RETRY).await;
     }
 }
 

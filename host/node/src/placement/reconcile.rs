@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! condition                              actor                action
+//! the map has replaced the group         this node            deletes its replica and its vote
 //! assigned replica is missing            this node            opens an empty one
 //! this is the shard's bootstrap node     this node            creates the Raft group
 //! membership differs from the target     the shard's leader   learners, catch-up, joint change
@@ -20,10 +21,14 @@
 //! replica only when both the local map and the shard's quorum-confirmed leader show that the
 //! replica is not a member. Members that missed the change may still count the replica as a voter.
 //! If it were recreated empty, it could form a quorum with them that lacks entries it had
-//! acknowledged. The node therefore keeps the replica's vote permanently, and keeps its last log
-//! position until the replica has caught up again. Until then, the replica does not campaign, and
-//! votes only for a candidate whose log reaches that position.
+//! acknowledged. The node therefore keeps the replica's vote, and keeps its last log position until
+//! the replica has caught up again. Until then, the replica does not campaign, and votes only for a
+//! candidate whose log reaches that position.
+//!
+//! Neither rule applies to a group that the map has replaced. Its replicas cannot exchange messages
+//! with those of its successor, which has another generation.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -34,7 +39,7 @@ use tokio::time::sleep;
 use crate::limits::{CONCURRENT_MOVES_MAX, RECONCILE_INTERVAL};
 use crate::peer::PlacementMap;
 use crate::placement::bootstrap::create_group;
-use crate::placement::host::{clear, open};
+use crate::placement::host::{clear, discard_replaced, open};
 use crate::placement::reconfigure::reconfigure;
 use crate::placement::target::{TargetMembers, bootstrap_node, is_copied, responsive};
 use crate::placement::zones::spread;
@@ -51,6 +56,8 @@ const RECONCILE_IDLE_PASSES: u32 = 10;
 
 /// The next step for a shard.
 enum Step {
+    /// Delete the files of a group that was replaced.
+    Discard,
     /// Open the replica.
     Open,
     /// Create the Raft group.
@@ -148,6 +155,12 @@ pub async fn reconcile(node: Weak<LocalNode>) {
 
 /// Returns the next step for a shard, if any. `copying` counts the shard copies in progress.
 fn due(node: &LocalNode, map: &PlacementMap, shard: ShardId, copying: &mut usize) -> Option<Step> {
+    match node.opener().stored_generation(shard).cmp(&map.placement.generation(shard)) {
+        Ordering::Less => return Some(Step::Discard),
+        // A restart has rolled the map back, so it describes another group.
+        Ordering::Greater => return None,
+        Ordering::Equal => {}
+    }
     let is_here = shard == ShardId::SYSTEM || map.placement.hosts(node.id(), shard);
     let Some(replica) = node.replica(shard) else {
         return match node.waiting(shard) {
@@ -189,6 +202,7 @@ fn due(node: &LocalNode, map: &PlacementMap, shard: ShardId, copying: &mut usize
 impl Step {
     async fn run(self, node: &Arc<LocalNode>, map: &PlacementMap, shard: ShardId) {
         match self {
+            Step::Discard => discard_replaced(node, shard).await,
             Step::Open => {
                 open(node, shard).await;
             }
@@ -203,7 +217,7 @@ impl Step {
                 let done = tokio::select! {
                     biased;
                     done = reconfigure(node, map, &replica) => done,
-                    () = leadership_lost(node, shard) => Err("leadership lost".into()),
+                    () = leadership_lost(node, &replica) => Err("leadership lost".into()),
                 };
                 if let Err(reason) = done {
                     tracing::debug!("{shard}: membership change deferred: {reason}");
@@ -215,9 +229,9 @@ impl Step {
     }
 }
 
-/// Waits until this node is no longer the shard's leader.
-async fn leadership_lost(node: &LocalNode, shard: ShardId) {
-    while node.leads(shard) {
+/// Waits until this node is no longer the shard's leader, or the map has replaced its group.
+async fn leadership_lost(node: &LocalNode, replica: &Replica) {
+    while node.leads(replica.id) && node.generation(replica.id) == replica.generation() {
         sleep(RECONCILE_INTERVAL).await;
     }
 }

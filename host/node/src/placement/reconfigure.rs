@@ -32,14 +32,18 @@ pub async fn reconfigure(
     // entry, and the node may be partitioned.
     caught_up(node).await.map_err(|error| error.to_string())?;
     reload_map(node).await;
-    if TargetMembers::of(&node.map(), replica) != wanted {
+    let is_replaced = node.generation(replica.id) != replica.generation();
+    if is_replaced || TargetMembers::of(&node.map(), replica) != wanted {
         return Err("stale placement map".into());
     }
     let me = node.id();
     let members = replica.members();
     add_learners(node, map, replica, &wanted, &members).await?;
     let votes = |id: &NodeId| members.get(id).is_some_and(|(_, votes)| *votes);
-    let is_near = |id: &NodeId| *id == me || replica.is_caught_up(*id);
+    // A lost member of an idle group still seems caught up. A change that counted on it would never
+    // commit, and the group would lose its quorum.
+    let in_contact = replica.responsive_members();
+    let is_near = |id: &NodeId| *id == me || (in_contact.contains(id) && replica.is_caught_up(*id));
     let new: BTreeSet<NodeId> = wanted.voters.iter().copied().filter(|id| !votes(id)).collect();
     if let Some(id) = new.iter().find(|id| !is_near(id)) {
         if replica.id != ShardId::SYSTEM {
@@ -65,6 +69,7 @@ pub async fn reconfigure(
     let note = |placement: &mut Placement| {
         Ok(match replica.id {
             ShardId::SYSTEM => placement.remove_drained(),
+            id if placement.generation(id) != replica.generation() => false,
             id => placement.arrived(id, &wanted.voters),
         })
     };
@@ -106,8 +111,7 @@ async fn step_down(
     new: BTreeSet<NodeId>,
     is_near: impl Fn(&NodeId) -> bool,
 ) -> Result<(), String> {
-    let in_contact = replica.responsive_members();
-    let mut able = wanted.voters.iter().filter(|id| in_contact.contains(id) && is_near(id));
+    let mut able = wanted.voters.iter().filter(|id| is_near(id));
     let mut to = able.clone().find(|id| !new.contains(id));
     if to.is_none() && !new.is_empty() {
         let new = ChangeMembers::AddVoterIds(new.iter().map(|id| id.get()).collect());

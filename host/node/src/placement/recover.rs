@@ -13,7 +13,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LayoutId, ShardId};
 use aspen_net::PeerAddr;
 use aspen_store::{LogId, Runtime, Snapshot, Snapshots, StoreError};
 use futures::stream::{self, StreamExt};
@@ -63,6 +63,8 @@ pub struct LostState {
     pub members: Vec<String>,
     /// The last purged log entry.
     purged: LogId,
+    /// The generation of the replica's Raft group.
+    generation: LayoutId,
 }
 
 impl LostState {
@@ -84,7 +86,8 @@ impl LostState {
         let mut members: Vec<String> = members.filter(is_other).collect();
         members.sort();
         members.dedup();
-        Ok((!members.is_empty()).then_some(LostState { members, purged }))
+        let generation = opener.stored_generation(shard);
+        Ok((!members.is_empty()).then_some(LostState { members, purged, generation }))
     }
 }
 
@@ -97,9 +100,15 @@ pub async fn recover(node: Weak<LocalNode>, shard: ShardId, lost: LostState) {
             return;
         }
         let address = &lost.members[attempt % lost.members.len()];
-        match recover_from(&node, shard, address, lost.purged).await {
+        match recover_from(&node, shard, address, &lost).await {
             Ok(()) => return,
             Err(error) => {
+                let _guard = node.changing(shard).lock().await;
+                let is_replaced = node.opener().stored_generation(shard) != lost.generation;
+                if is_replaced || node.waiting(shard).is_none() {
+                    // The replica was deleted meanwhile. Its successor must not wait for its state.
+                    return;
+                }
                 node.set_waiting(shard, &format!("{WAITS_FOR_SNAPSHOT}: {error}"));
             }
         }
@@ -112,12 +121,13 @@ async fn recover_from(
     node: &Arc<LocalNode>,
     shard: ShardId,
     address: &str,
-    purged: LogId,
+    lost: &LostState,
 ) -> Result<(), RecoverError> {
     let opener = node.opener();
     let dir = opener.dir(shard);
     let snapshots = Arc::new(blocking(move || Snapshots::open(&dir)).await?);
-    let snapshot = fetch(&snapshots, &opener.net(shard).peer(address), purged.index).await?;
+    let from = opener.net_of(shard, lost.generation).peer(address);
+    let snapshot = fetch(&snapshots, &from, lost.purged.index).await?;
     let adopting = snapshots.clone();
     blocking(move || adopting.adopt(snapshot).map(drop)).await?;
     let _guard = node.changing(shard).lock().await;

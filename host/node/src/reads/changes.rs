@@ -18,7 +18,7 @@ use aspen_core::function::Histogram;
 use aspen_core::ids::{LayoutId, Revision, ShardId};
 use aspen_core::key::KeyRange;
 use aspen_core::limits::{CHANGES_PAGE_BYTES, CHANGES_WAIT_MS_MAX};
-use aspen_core::placement::ShardLayout;
+use aspen_core::placement::{Placement, ShardLayout};
 use aspen_core::state::{ChangeLogStatus, Header};
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::two_phase::Locks;
@@ -52,7 +52,15 @@ pub async fn changes(
     layout: LayoutId,
     request: ChangesRequest,
 ) -> Result<ChangesPage, ErrorReply> {
+    if layout < node.generation(request.shard) {
+        return lost_page(&node.map().placement, layout, &request);
+    }
     let replica = local_replica(node, request.shard)?;
+    if layout < replica.generation() {
+        // A restart has rolled the map back. This replica would skip the changes that it lacks.
+        let reason = "this node's placement map is outdated".into();
+        return Err(ErrorReply::Unavailable { reason });
+    }
     replica.ready(request.consistency).await?;
     let (layout, next) = layout_span(node, &replica, layout, &request).await?;
     if request.consistency == Consistency::Linearizable {
@@ -113,6 +121,32 @@ pub async fn changes(
         }
         after = waited.unchanged;
     }
+}
+
+/// Responds for a shard whose changes under the named layout were lost with its Raft group, as if
+/// they had expired.
+fn lost_page(
+    placement: &Placement,
+    named: LayoutId,
+    request: &ChangesRequest,
+) -> Result<ChangesPage, ErrorReply> {
+    let shard = request.shard;
+    let current = placement.router().unwrap_or_default().layout();
+    let mut pairs = placement.layouts.windows(2);
+    let Some(&[_, next]) = pairs.find(|pair| pair[0].router.layout() == named) else {
+        return Err(ErrorReply::WrongLayout { current });
+    };
+    let expired = ErrorReply::Compacted { shard, horizon: Some((next.revision, next.time)) };
+    match request.from {
+        // These readers miss nothing that they have asked for.
+        ChangesFrom::Start => {}
+        ChangesFrom::After(after) if after == next.revision => {}
+        ChangesFrom::After(after) if after < next.revision => return Err(expired),
+        ChangesFrom::Time(time) if time < next.time => return Err(expired),
+        _ => return Err(ErrorReply::WrongLayout { current }),
+    }
+    let end = next.revision;
+    Ok(ChangesPage { sets: vec![], after: end, through: end, more: false, next_layout: Some(next) })
 }
 
 /// Returns the named layout and the one after it, once the replica has reached the former and the

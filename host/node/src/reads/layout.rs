@@ -26,7 +26,8 @@ pub fn check_layout(
     let mapped = node.router();
     let header = node.replica(shard).map(|it| it.reader.header());
     let router = header.map_or(mapped, |it| it.router);
-    let newest = if router.layout() < mapped.layout() { mapped } else { router };
+    // On a tie the map is right, because a group that replaces another begins with a placeholder.
+    let newest = if router.layout() <= mapped.layout() { mapped } else { router };
     let current = newest.layout();
     let is_sealed = header.is_some_and(|it| it.is_sealed());
     if is_sealed && router.layout() == layout && is_injected(Bug::ReadWhenSealed) {

@@ -2,7 +2,7 @@
 //!
 //! Out of scope: replica operations, which the other files in this module implement.
 
-use aspen_core::ids::{CatalogVersion, ShardId};
+use aspen_core::ids::{CatalogVersion, LayoutId, ShardId};
 use aspen_core::sync::Mutex;
 use aspen_store::{Raft, ShardLog, Snapshot, SnapshotReceiver, StateReader, TypeConfig};
 use openraft::raft::linearizable_read::Linearizer;
@@ -65,6 +65,11 @@ pub struct Replica {
 }
 
 impl Replica {
+    /// Returns the generation of this replica's Raft group.
+    pub fn generation(&self) -> LayoutId {
+        self.net.generation
+    }
+
     /// True while a reshard or a learner limits the writes.
     pub fn is_throttled(&self) -> bool {
         self.reshard_throttle.is_on() || self.learner_throttle.is_on()

@@ -42,6 +42,9 @@ async fn poll_leader(node: &LocalNode, leader: &str) {
     let shards = leader.confirmed().await.unwrap_or_default();
     let noted = shards.iter().filter_map(|reported| {
         let replica = node.replica(reported.shard)?;
+        if replica.generation() != reported.generation {
+            return None;
+        }
         let as_of = asked.checked_sub(Duration::from_millis(reported.ago_ms))?;
         Some(async move { replica.mark_fresh(reported.index, as_of, FRESHNESS_INTERVAL).await })
     });
@@ -54,7 +57,8 @@ pub fn confirmed_shards(node: &LocalNode) -> Vec<ConfirmedShard> {
     let reported = led.filter_map(|replica| {
         let (index, ago) = replica.confirmed()?;
         // Round up: readers may overestimate staleness but must not underestimate it.
-        Some(ConfirmedShard { shard: replica.id, index, ago_ms: ago.as_millis() as u64 + 1 })
+        let ago_ms = ago.as_millis() as u64 + 1;
+        Some(ConfirmedShard { shard: replica.id, generation: replica.generation(), index, ago_ms })
     });
     reported.collect()
 }

@@ -94,6 +94,11 @@ impl LocalNode {
         (0..self.group_count()).map(ShardId::new)
     }
 
+    /// Returns the generation of a shard's Raft group according to the placement map.
+    pub fn generation(&self, shard: ShardId) -> LayoutId {
+        self.map.borrow().placement.generation(shard)
+    }
+
     /// Returns true if `shard` is one of [`Self::groups`].
     pub fn has_group(&self, shard: ShardId) -> bool {
         shard.get() < self.group_count()

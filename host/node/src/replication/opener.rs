@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LayoutId, ShardId};
 use aspen_core::placement::ShardRouter;
 use aspen_functions::WasmFunctions;
 use aspen_store::{
@@ -59,11 +59,21 @@ impl ReplicaOpener {
         shard_directory(&self.states, shard)
     }
 
+    /// Returns the generation of the Raft group to which this node's files of a shard belong.
+    pub fn stored_generation(&self, shard: ShardId) -> LayoutId {
+        self.log.shard(shard).generation()
+    }
+
     /// Returns the connections to a shard's other replicas.
     pub fn net(&self, shard: ShardId) -> ShardNetwork {
+        self.net_of(shard, self.stored_generation(shard))
+    }
+
+    /// Like [`Self::net`], for a given generation of the shard's Raft group.
+    pub fn net_of(&self, shard: ShardId, generation: LayoutId) -> ShardNetwork {
         let transport = self.transport.clone();
         let cluster = self.identity.cluster;
-        ShardNetwork { transport, cluster, shard, timing: self.timing.clone() }
+        ShardNetwork { transport, cluster, shard, generation, timing: self.timing.clone() }
     }
 
     /// Deletes the log and state of a stopped replica, but keeps its Raft vote.
@@ -74,6 +84,12 @@ impl ReplicaOpener {
         let deleted = Runtime::spawn_blocking(move || aspen_store::remove_directory(&dir)).await;
         deleted.boxed().context(RaftSnafu { what: "panic while deleting the state" })??;
         Ok(())
+    }
+
+    /// Deletes the vote of a deleted replica, and prepares for a later generation of its group.
+    pub async fn reset(&self, shard: ShardId, generation: LayoutId) -> Result<(), NodeError> {
+        let reset = self.log.shard(shard).reset(generation).await;
+        reset.boxed().context(RaftSnafu { what: "cannot reset the replica's log" })
     }
 
     /// Discards the corrupt part of a closed replica's change log.
@@ -116,6 +132,7 @@ impl ReplicaOpener {
                 ShardId::SYSTEM => ShardRouter::default(),
                 _ => self.router,
             },
+            generation: log.generation(),
             identity: self.identity.store(),
             purged: log.purged(),
             memory: self.memory.clone(),

@@ -89,7 +89,7 @@ async fn send_until(
             Some(address) => {
                 let wait = node.timing().allow(attempt_wait, REQUEST_ROUND_TRIPS);
                 let left = until.saturating_duration_since(Instant::now()).min(wait);
-                let peer = node.opener().net(shard).peer(&address);
+                let peer = node.opener().net_of(shard, node.generation(shard)).peer(&address);
                 peer.leader(layout, request.clone(), if is_bulk { BULK_WRITE_WAIT } else { left })
                     .await
             }

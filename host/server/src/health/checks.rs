@@ -6,7 +6,7 @@
 //! s4 FAILED on n1: state /data/shard-4/state-1: ...: restart n1
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_client::{ConsumerProgress, Profiles};
 use aspen_core::ids::{NodeId, ShardId};
@@ -241,7 +241,23 @@ fn node_down(diagnosis: &Diagnosis<'_>) -> Vec<String> {
         let remedy = "check its log and restart it if it has exited";
         format!("{node} ({at}) is unreachable: {remedy}, {or_else}")
     };
-    diagnosis.unresponsive().into_iter().map(line).collect()
+    diagnosis.unresponsive().into_iter().map(line).chain(stranded(diagnosis)).collect()
+}
+
+/// Reports the shards outside the layout that have no quorum because their nodes are down.
+fn stranded(diagnosis: &Diagnosis<'_>) -> Option<String> {
+    let placement = &diagnosis.info.placement;
+    let alive: BTreeSet<NodeId> = diagnosis.nodes.iter().map(|status| status.node).collect();
+    let mut shards: Vec<ShardId> = placement.groups().collect();
+    shards.retain(|shard| placement.is_stranded(*shard, &alive));
+    if shards.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "{}: no quorum, but no keys are affected: restart the unreachable nodes, or remove them, \
+         which discards the changes retained there and cancels a reshard that is copying there",
+        names(&shards)
+    ))
 }
 
 fn relay(diagnosis: &Diagnosis<'_>) -> Vec<String> {
@@ -546,6 +562,18 @@ mod tests {
         let nodes = [1, 2, 3].map(|id| node(id, 2, Some(1), None));
         let problems = Diagnosis::new(&info, nodes.iter().collect()).problems();
         assert_eq!(problems, ["s1: fewer than 3 replicas: run `aspen cluster rebalance`"]);
+    }
+
+    #[test]
+    fn shard_outside_the_layout_without_a_quorum_is_reported() {
+        let mut info = info(3, 1);
+        let mut outside = info.placement.shards[0].clone();
+        outside.now = vec![NodeId::new(3)];
+        info.placement.shards.push(outside);
+        let nodes = [1, 2].map(|id| node(id, 1, Some(1), None));
+        let problems = Diagnosis::new(&info, nodes.iter().collect()).problems();
+        assert!(problems[0].ends_with("`aspen cluster remove-node 3`"), "{problems:?}");
+        assert!(problems[1].starts_with("s1: no quorum, but no keys"), "{problems:?}");
     }
 
     #[test]

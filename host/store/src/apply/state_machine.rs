@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::Functions;
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LayoutId, ShardId};
 use aspen_core::placement::ShardRouter;
 use aspen_core::sync::Mutex;
 use futures::{FutureExt, Stream, TryStreamExt};
@@ -57,6 +57,9 @@ pub struct StateConfig {
     /// The cluster's first layout, with which an empty state begins. An existing state or a
     /// snapshot has its own.
     pub router: ShardRouter,
+    /// The generation of the Raft group ([`crate::ShardLog::generation`]). The empty state of any
+    /// but the first begins outside the layout instead.
+    pub generation: LayoutId,
     /// The node and its cluster.
     pub identity: Identity,
     /// The last purged log entry ([`crate::ShardLog::purged`]). A state whose last applied entry
@@ -89,13 +92,14 @@ impl StateMachine {
         throttle: IoThrottle,
         memtable_bytes_max: usize,
     ) -> Result<(StateMachine, StateReader), StoreError> {
-        let StateConfig { dir, shard, router, identity, purged, memory } = config;
+        let StateConfig { dir, shard, router, generation, identity, purged, memory } = config;
         let what = "creating directory";
         std::fs::create_dir_all(&dir).context(FileSnafu { what, path: &dir })?;
         crate::files::sync_directory(&dir)?;
         let owner = Owner { identity, shard };
         let snapshots = Snapshots::open(&dir)?;
         let mut file = recover(&dir, &owner, router, purged, &snapshots, true)?;
+        file.progress.begin_generation(generation);
         if is_injected(Bug::ConfiguredRouter) {
             file.progress.header.router = router;
         }

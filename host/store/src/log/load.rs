@@ -145,6 +145,7 @@ fn load_tail(tail: &ShardTail, manifest: &ShardManifest) -> Result<(), StoreErro
     if let Some((_, segment)) = extents.last() {
         segment.read(tail.shard, next - 1..next, |entry| last.replace(entry.log_id).is_none())?;
     }
+    memory.generation = manifest.generation;
     (memory.vote, memory.acknowledged) = (manifest.vote, manifest.acknowledged);
     (memory.committed, memory.purged) = (manifest.committed, manifest.purged);
     (memory.last, memory.sizes, memory.extents) = (last, sizes, extents);

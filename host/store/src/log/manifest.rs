@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LayoutId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use super::sizes::LogSizes;
@@ -29,6 +29,7 @@ pub struct ShardManifest {
     pub committed: Option<LogId>,
     pub purged: Option<LogId>,
     pub extents: Vec<Extent>,
+    pub generation: LayoutId,
 }
 
 /// Consecutive entries of one shard in one segment.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LayoutId, ShardId};
 use openraft::storage::IOFlushed;
 
 use super::tail::ShardTail;
@@ -25,8 +25,10 @@ pub enum LogRequest {
     Truncate { tail: ShardTail, from: u64, done: CompletionSender },
     /// Deletes all entries up to `upto`.
     Purge { tail: ShardTail, upto: LogId },
-    /// Deletes everything except the vote and the last log position.
+    /// Deletes everything except the generation, the vote and the last log position.
     Clear { tail: ShardTail, done: CompletionSender },
+    /// Deletes everything, and stores a new generation.
+    Reset { tail: ShardTail, generation: LayoutId, done: CompletionSender },
     /// Records that the replica previously acknowledged an entry. Does nothing if the log already
     /// extends to that entry.
     RecordAcknowledged { tail: ShardTail, acknowledged: LogId, done: CompletionSender },
@@ -48,6 +50,7 @@ impl LogRequest {
             Self::Purge { tail, upto } => tail.memory.lock().reaches(Some(*upto)),
             Self::Vote { tail, vote, .. } => tail.memory.lock().vote = Some(*vote),
             Self::Clear { tail, .. } => tail.memory.lock().clear(),
+            Self::Reset { tail, generation, .. } => tail.memory.lock().reset(*generation),
             Self::Truncate { .. }
             | Self::RecordAcknowledged { .. }
             | Self::Sync { .. }
@@ -80,6 +83,7 @@ impl LogRequest {
             | Self::Truncate { done, .. }
             | Self::RecordAcknowledged { done, .. }
             | Self::Clear { done, .. }
+            | Self::Reset { done, .. }
             | Self::Sync { done }
             | Self::Close { done } => done,
         };

@@ -1,8 +1,8 @@
 //! The openraft log storage for one shard.
 //!
 //! Guarantees that appends and votes are durable when acknowledged, and that a deleted replica's
-//! vote and last log position are retained. Out of scope: reads (`read.rs`) and disk writes
-//! (`writer.rs`).
+//! vote and last log position are retained for as long as its group exists. Out of scope: reads
+//! (`read.rs`) and disk writes (`writer.rs`).
 
 use std::io;
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::Histogram;
+use aspen_core::ids::LayoutId;
 use aspen_core::sync::Mutex;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{LogIdOptionExt, OptionalSend};
@@ -70,6 +71,11 @@ impl ShardLog {
     /// Limits the cached entries, and those of each read, to a replica's share of `budget`.
     pub fn limit_cache(&self, budget: MemoryBudget) {
         self.tail.memory.lock().budget = Some(budget);
+    }
+
+    /// Returns the generation of the Raft group to which this log belongs.
+    pub fn generation(&self) -> LayoutId {
+        self.tail.memory.lock().generation
     }
 
     /// Returns the last purged entry.
@@ -137,6 +143,14 @@ impl ShardLog {
     pub async fn clear(&mut self) -> io::Result<()> {
         let tail = self.tail.clone();
         self.log.request(|done| LogRequest::Clear { tail, done }).await
+    }
+
+    /// Deletes everything, including the vote, and gives the log to a later generation of the
+    /// group. The caller must have stopped the replica's Raft instance and deleted its state.
+    pub async fn reset(&mut self, generation: LayoutId) -> io::Result<()> {
+        assert!(generation > self.generation(), "a group would lose a vote that it depends on");
+        let tail = self.tail.clone();
+        self.log.request(|done| LogRequest::Reset { tail, generation, done }).await
     }
 }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LayoutId, ShardId};
 use aspen_core::sync::Mutex;
 use openraft::EntryPayload;
 
@@ -45,6 +45,8 @@ pub fn tail_of(shards: &ShardTails, shard: ShardId) -> ShardTail {
 /// The bounds of a shard's log and its latest entries.
 #[derive(Default)]
 pub struct Tail {
+    /// The generation of the Raft group to which the vote and the entries belong.
+    pub generation: LayoutId,
     /// The last vote that is on disk.
     pub vote: Option<Vote>,
     /// The last log entry that this node held before its previous replica of the shard was deleted.
@@ -79,9 +81,16 @@ struct CachedEntry {
 }
 
 impl Tail {
-    /// Discards everything except the vote and the last log position.
+    /// Discards everything except the generation, the vote and the last log position.
     pub fn clear(&mut self) {
-        *self = Self { vote: self.vote, acknowledged: self.last_acknowledged(), ..Self::default() };
+        let generation = self.generation;
+        let acknowledged = self.last_acknowledged();
+        *self = Self { generation, vote: self.vote, acknowledged, ..Self::default() };
+    }
+
+    /// Discards everything, for a Raft group of another generation.
+    pub fn reset(&mut self, generation: LayoutId) {
+        *self = Self { generation, ..Self::default() };
     }
 
     /// Returns the last entry, or the last purged entry if the log is empty.

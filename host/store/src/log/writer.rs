@@ -267,7 +267,14 @@ impl LogWriter {
                 memory.committed_unsaved = false;
                 let vote = manifest.vote;
                 let acknowledged = memory.last_acknowledged();
-                *manifest = ShardManifest { vote, acknowledged, ..ShardManifest::default() };
+                let generation = manifest.generation;
+                *manifest =
+                    ShardManifest { vote, acknowledged, generation, ..ShardManifest::default() };
+            }
+            LogRequest::Reset { tail, generation, .. } => {
+                tail.memory.lock().committed_unsaved = false;
+                *segments.manifest(tail.shard) =
+                    ShardManifest { generation: *generation, ..ShardManifest::default() };
             }
             LogRequest::Sync { .. } | LogRequest::Close { .. } => {}
         }

@@ -1,7 +1,7 @@
 //! State metadata, stored in the `meta` table.
 
 use aspen_core::codec::CodecError;
-use aspen_core::ids::ShardId;
+use aspen_core::ids::{LayoutId, ShardId};
 use aspen_core::state::Header;
 use rusqlite::Connection;
 use serde::de::DeserializeOwned;
@@ -36,6 +36,16 @@ pub struct Owner {
 pub struct Progress {
     pub header: Header,
     pub applied: Option<LogId>,
+}
+
+impl Progress {
+    /// Gives an empty state the first header of its Raft group, if that has replaced another. The
+    /// first flush stores it.
+    pub fn begin_generation(&mut self, generation: LayoutId) {
+        if self.applied.is_none() && generation != LayoutId::FIRST {
+            self.header = Header::of_replacement(generation);
+        }
+    }
 }
 
 /// Reads a row.

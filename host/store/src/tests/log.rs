@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{Seek, SeekFrom, Write};
 
-use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::ids::{LayoutId, NodeId, ShardId};
 use futures::StreamExt;
 use openraft::impls::Vote;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
@@ -279,6 +279,29 @@ fn storage_rolled_back_log_keeps_its_promised_id_until_it_catches_up() {
 
 /// A removed replica leaves only its vote and last log position. If the replica is added again, it
 /// starts with an empty log. Other shards are unaffected.
+#[test]
+fn storage_log_of_a_new_generation_has_no_promises() {
+    let dir = tempfile::tempdir().unwrap();
+    let generation = LayoutId::new(3);
+    run(async {
+        let log = open_log(dir.path()).unwrap();
+        let mut shard = log.shard(SHARD);
+        append(&mut shard, vec![entry(7, 1, 10)]).await.await.unwrap().unwrap();
+        shard.save_vote(&Vote::new(7, 1)).await.unwrap();
+        shard.clear().await.unwrap();
+        shard.reset(generation).await.unwrap();
+        assert_eq!((shard.read_vote().await.unwrap(), shard.acknowledged()), (None, None));
+        // Deleting a replica of the new group keeps the generation.
+        shard.clear().await.unwrap();
+        assert_eq!(shard.generation(), generation);
+        log.close().await.unwrap();
+
+        let mut shard = open_log(dir.path()).unwrap().shard(SHARD);
+        assert_eq!((shard.read_vote().await.unwrap(), shard.acknowledged()), (None, None));
+        assert_eq!(shard.generation(), generation);
+    });
+}
+
 #[test]
 fn storage_log_reset_keeps_only_its_promises() {
     let dir = tempfile::tempdir().unwrap();

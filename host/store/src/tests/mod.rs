@@ -147,7 +147,8 @@ fn config(dir: &Path, purged: Option<LogId>) -> StateConfig {
     let dir = dir.join("s0");
     let shard = SHARD;
     let identity = ME;
-    StateConfig { dir, shard, router, identity, purged, memory: Default::default() }
+    let generation = Default::default();
+    StateConfig { dir, shard, router, generation, identity, purged, memory: Default::default() }
 }
 
 /// Copies an open state's files as a crash would leave them. The WAL only grows during the copy, so

@@ -248,6 +248,7 @@ fn storage_foreign_state_is_rejected_unmodified() {
                 dir: dir.path().join("s0"),
                 shard: SHARD,
                 router,
+                generation: Default::default(),
                 identity,
                 purged: None,
             };

@@ -10,6 +10,7 @@ use aspen_net::Ticket;
 use tokio_real::time::sleep;
 
 use crate::commands::auth::full_list;
+use crate::commands::cluster::removal_canceled;
 use crate::failure::Failure;
 use aspen_server::server::{Server, ServerError};
 
@@ -66,14 +67,19 @@ async fn remove(node: NodeId, ticket: &Ticket) -> Result<(), Box<dyn std::error:
     let client = Client::connect_with(ticket, Options::default()).await?;
     match client.admin().remove_node(node).await {
         // An earlier run has already removed the node.
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            client.close().await;
+            return Ok(());
+        }
         removed => removed?,
     }
-    match client.admin().wait_for_placement(|info| info.placement.has_removed(node)).await {
-        // The ticket belonged to the replaced node.
-        Err(error) if error.to_string().contains(&aspen_node::removal_notice(node)) => {}
-        settled => drop(settled?),
-    }
+    let ended = client.admin().wait_for_placement(|info| !info.placement.is_leaving(node)).await;
     client.close().await;
-    Ok(())
+    match ended {
+        Ok(info) if info.placement.has_removed(node) => Ok(()),
+        Ok(_) => Err(removal_canceled(node).into()),
+        // The ticket belonged to the replaced node.
+        Err(error) if error.to_string().contains(&aspen_node::removal_notice(node)) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
