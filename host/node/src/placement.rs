@@ -33,6 +33,7 @@ pub use map::{discover_members, follow, reload_map, update as update_map};
 pub use reconcile::reconcile;
 pub use recover::WAITS_FOR_SNAPSHOT;
 pub use repair::{repair_replicas, scrub_replicas};
+pub use target::responsive;
 pub use version_gate::check_version;
 #[cfg(test)]
 pub use version_gate::{PROTOCOL_KEY, raise};

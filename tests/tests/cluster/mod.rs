@@ -16,6 +16,7 @@ mod idempotency;
 mod key_value_store;
 mod live;
 mod logs;
+mod lost_nodes;
 mod members;
 mod memory;
 mod names;

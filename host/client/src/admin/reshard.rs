@@ -3,6 +3,7 @@
 //! Out of scope: the job itself, which the cluster runs (`aspen-node`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::limits::{LEASES_MAX, QUOTAS_MAX};
@@ -10,6 +11,7 @@ use aspen_core::placement::{LayoutChange, Placement, PlacementChange, Reshard, R
 use aspen_core::state::ReshardStage;
 use aspen_protocol::{ReshardStatus, request};
 use futures::future::try_join_all;
+use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::handles::Admin;
@@ -22,6 +24,10 @@ const RECENT_WRITES_BYTES: u64 = 192 << 20;
 
 /// The size up to which a Raft log may be as large as its state, instead of half as large.
 const SMALL_SHARD_LOG_BYTES: u64 = 512 << 20;
+
+/// How long a progress report waits for the shards outside the layout. The job ends without them if
+/// they have no quorum.
+const OUTSIDE_SHARDS_WAIT: Duration = Duration::from_secs(1);
 
 /// What a reshard would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,8 +174,17 @@ impl Admin<'_> {
         };
         let shards =
             change.shards().filter(|it| job.is_running() && change.is_source(*it) == is_source);
+        let layout = if job.has_switched() { change.to } else { change.from };
+        let (inside, outside): (Vec<ShardId>, Vec<ShardId>) =
+            shards.partition(|shard| layout.has(*shard));
+        let mut statuses = self.shard_statuses(inside.into_iter(), None).await?;
+        let asked = self.shard_statuses(outside.into_iter(), None);
+        if let Ok(Ok(others)) = timeout(OUTSIDE_SHARDS_WAIT, asked).await {
+            statuses.extend(others);
+        }
+
         let mut progress = ReshardProgress { job: job.clone(), scanned: 0, keys: 0 };
-        for ReshardStatus { keys, progress: it, .. } in self.shard_statuses(shards, None).await? {
+        for ReshardStatus { keys, progress: it, .. } in statuses {
             let is_later = it.stage == ReshardStage::Idle || it.stage == ReshardStage::Sealed;
             let has_begun = it.to == change.to && (it.stage == stage || is_later);
             let scanned = if has_begun { it.scanned } else { 0 };

@@ -435,6 +435,7 @@ fn spawn_tasks(features: &Features, timing: &Timing, heartbeat: Duration) {
     tasks.spawn(installer.clone().run(weak()));
     tasks.spawn(crate::jobs::run(Arc::downgrade(catalog)));
     tasks.spawn(crate::reshard::run(weak()));
+    tasks.spawn(crate::reshard::finish_missed(weak()));
     tasks.spawn(replication::send_heartbeats(weak(), heartbeat));
     tasks.spawn(replication::measure_round_trips(weak(), heartbeat));
     tasks.spawn(replication::replicate_round_trip(weak(), heartbeat));

@@ -27,7 +27,7 @@ use crate::limits::{
     RESHARD_SWEEP_PAGES,
 };
 use crate::peer::{LeaderReply, LeaderRequest, ReshardError, ReshardReply, ReshardRequest};
-use crate::placement::update_map;
+use crate::placement::{responsive, update_map};
 use crate::replication::{LocalNode, send_to_leader};
 use crate::reshard::step::{Applied, propose, unresponsive};
 
@@ -232,12 +232,13 @@ impl Driver<'_> {
         phase: ReshardPhase,
         end: ReshardPhase,
     ) -> Result<(), ReshardError> {
+        let shards = self.awaited_shards()?;
         let decide = |shard| self.step(shard, decision.clone());
-        join_all(self.change.shards().map(decide))
+        join_all(shards.clone().into_iter().map(decide))
             .await
             .into_iter()
             .try_for_each(|it| it.map(drop))?;
-        try_join_all(self.change.shards().map(|shard| self.sweep(shard))).await?;
+        try_join_all(shards.into_iter().map(|shard| self.sweep(shard))).await?;
         let finish = |job: &mut Reshard, _: &mut _| {
             job.phase = end;
             job.problem.take_if(|_| end == ReshardPhase::Done);
@@ -245,6 +246,22 @@ impl Driver<'_> {
         self.update(phase, finish).await?;
         tracing::info!("the reshard to {} shards has ended: {end:?}", self.change.to.shards());
         Ok(())
+    }
+
+    /// Returns the shards that must apply the decision before the job ends. A stranded shard does
+    /// so later (`missed.rs`), and a group that is newer than the job has no part in it.
+    fn awaited_shards(&self) -> Result<Vec<ShardId>, ReshardError> {
+        let system = self.node.replica(ShardId::SYSTEM).ok_or(ReshardError::Outdated)?;
+        let alive = responsive(&system);
+        let map = self.node.map();
+        let mut shards = vec![];
+        for shard in self.change.shards() {
+            let is_replaced = map.placement.generation(shard) > self.change.to.layout();
+            if !is_replaced && !map.placement.is_stranded(shard, &alive) {
+                shards.push(shard);
+            }
+        }
+        Ok(shards)
     }
 
     async fn sweep(&self, shard: ShardId) -> Result<(), ReshardError> {
