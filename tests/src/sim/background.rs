@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aspen_core::ids::NodeId;
+use aspen_core::ids::{NodeId, ShardId};
 use aspen_node::Clock;
 use aspen_protocol::ReplicaStatus;
 use madsim::time::sleep;
@@ -45,7 +45,10 @@ pub async fn drift(clocks: Vec<(Clock, Drift)>) {
 pub async fn observe(running: RunningNodes, watch: Arc<Mutex<Watch>>, trace: Trace) {
     for look in 0u64.. {
         let known = running.lock().diverging;
-        for (id, status) in running.status() {
+        for (id, mut status) in running.status() {
+            // A group that replaces a stranded one starts from nothing, like another shard.
+            let generation = running.generation(id, status.shard).get() as u16;
+            status.shard = ShardId::new(status.shard.get() + 1_000 * generation);
             watch.lock().expect("no check panicked").look(id, &status, known == Some(id));
         }
         if look % 50 == 0 {

@@ -25,6 +25,9 @@ const SHARDS_MAX: u16 = 5;
 /// How long the operator waits for a response.
 const REQUEST_WAIT: Duration = Duration::from_secs(2);
 
+/// How long a shard may take to notice that a job has ended without it, and to sweep.
+const MISSED_SWEEP_WAIT: Duration = Duration::from_secs(5);
+
 /// Starts jobs until the clients stop, and cancels some of them.
 pub async fn reshard_repeatedly(site: &Site<'_>, client: &Client) {
     let Site { cluster, trace, until, .. } = site;
@@ -100,6 +103,11 @@ pub async fn await_end(client: &Client) -> u16 {
 pub async fn nothing_is_hidden(cluster: &SimCluster, client: &Client) {
     let scan = || client.scan_all(KeyRange::all(), ScanOptions::default());
     let visible = retry_until_ok(scan).await.len() as u64;
+    // A shard that had no quorum when the job ended deletes its records once it has a leader.
+    let until = Instant::now() + MISSED_SWEEP_WAIT;
+    while cluster.stored_keys() > visible && Instant::now() < until {
+        sleep(Duration::from_millis(100)).await;
+    }
     let stored = cluster.stored_keys();
     assert_eq!(stored, visible, "reshard: the shards store other keys than a scan returns");
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use aspen_core::ids::{NodeId, ShardId};
+use aspen_core::ids::{LayoutId, NodeId, ShardId};
 use aspen_node::ShardedRaftNode;
 use aspen_protocol::ReplicaStatus;
 
@@ -41,6 +41,14 @@ impl RunningNodes {
     /// Records that the node on machine `number` refused to start.
     pub fn halted(&self, number: u8, reason: String) {
         self.lock().halted.insert(number, reason);
+    }
+
+    /// Returns the generation of the group to which a running node's replica belongs.
+    pub fn generation(&self, id: NodeId, shard: ShardId) -> LayoutId {
+        let running = self.lock();
+        let found = running.nodes.iter().find(|(_, node)| node.id() == id);
+        let (number, _) = found.expect("the node is running");
+        running.logs[number].shard(shard).generation()
     }
 
     /// Returns the status of every replica.
