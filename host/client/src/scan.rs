@@ -20,9 +20,11 @@
 //! - **historical**: the scan sees a past point in time and blocks nothing. Its cost grows with the
 //!   number of changes since that time, because the nodes must read them.
 //!
-//! In every mode, a range within a single tag reads only one shard.
+//! In every mode, a range within a single tag reads only one shard, and a scan continues after a
+//! reshard.
 
 mod source;
+mod undo;
 pub(crate) mod view;
 
 use std::collections::BTreeMap;
@@ -45,7 +47,7 @@ use crate::error::Error;
 use crate::handles::Admin;
 use crate::options::{ReadAt, ScanOptions};
 use crate::scan::source::{PageSize, Source};
-use crate::scan::view::{OpenView, ShardView};
+use crate::scan::view::{OpenView, View};
 
 /// One page of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,8 +68,8 @@ pub struct ScanPage {
 pub struct Scan {
     /// The client, pinned to the layout of `sources`.
     client: Client,
-    /// The client that opened the scan, if the scan continues after a reshard.
-    origin: Option<Client>,
+    /// The client that opened the scan. Unless that is pinned, the scan continues after a reshard.
+    origin: Client,
     options: ScanOptions,
     reads_ahead: bool,
     range: KeyRange,
@@ -80,7 +82,10 @@ pub struct Scan {
     /// The last key returned.
     last: Option<Key>,
     at: ReadAt,
-    view: Option<OpenView>,
+    /// The view that `sources` read, if any.
+    view: Option<Arc<View>>,
+    /// Keeps that view open, unless it belongs to a snapshot.
+    open_view: Option<OpenView>,
     /// True once the stream has returned a permanent error.
     has_failed: bool,
 }
@@ -224,17 +229,23 @@ impl Scan {
             let shards = if range.is_empty() { vec![] } else { client.shards_of(range) };
             Self::open_on(&client, shards, range.clone(), options, reads_ahead).await
         };
-        let mut scan = client.rerouting(open).await?;
-        scan.origin = scan.view.is_none().then(|| client.clone());
-        Ok(scan)
+        Ok(client.rerouting(open).await?.with_origin(client))
+    }
+
+    /// Makes the scan follow the layout of `origin` when a shard rejects its own.
+    pub(crate) fn with_origin(self, origin: &Client) -> Scan {
+        Scan { origin: origin.clone(), ..self }
     }
 
     /// Continues after the last entry returned, with the shards of the current layout.
     fn reroute(&mut self, client: Client) {
+        self.view = self.view.as_ref().map(|view| view.successor(&client));
+        let client = self.view.as_ref().map_or(client, |view| view.client().clone());
         let rest = self.rest();
         let shards = if rest.is_empty() { vec![] } else { client.shards_of(&rest) };
         let size = PageSize::new(shards.len(), self.left, self.reads_ahead);
-        let source = |shard| Source::new(shard, None, rest.clone(), self.options, size);
+        let source =
+            |shard| Source::new(shard, self.view.clone(), rest.clone(), self.options, size);
         self.sources = shards.into_iter().map(source).collect();
         self.heads.clear();
         self.client = client;
@@ -252,17 +263,17 @@ impl Scan {
         options: ScanOptions,
         reads_ahead: bool,
     ) -> Result<Scan, Error> {
-        let view = OpenView::open_at(client, &range, &shards, options.at).await?;
-        let part = |shard| view.as_ref()?.part(shard);
-        let scan = Self::start(client, &shards, &part, range, options, reads_ahead);
-        Ok(Scan { view, ..scan })
+        let open_view = OpenView::open_at(client, &range, &shards, options.at).await?;
+        let view = open_view.as_ref().map(OpenView::view);
+        let scan = Self::start(client, &shards, view, range, options, reads_ahead);
+        Ok(Scan { open_view, ..scan })
     }
 
-    /// Begins a scan. `view` returns a shard's view, if any, which the caller keeps open.
+    /// Begins a scan. The caller keeps `view` open, if there is one.
     pub(crate) fn start(
         client: &Client,
         shards: &[ShardId],
-        view: &dyn Fn(ShardId) -> Option<Arc<ShardView>>,
+        view: Option<Arc<View>>,
         range: KeyRange,
         options: ScanOptions,
         reads_ahead: bool,
@@ -271,12 +282,12 @@ impl Scan {
         let left = limit.unwrap_or(usize::MAX);
         let size = PageSize::new(shards.len(), left, reads_ahead);
         let source =
-            |shard: &ShardId| Source::new(*shard, view(*shard), range.clone(), options, size);
+            |shard: &ShardId| Source::new(*shard, view.clone(), range.clone(), options, size);
         let mut sources: Vec<Source> = shards.iter().map(source).collect();
         sources.iter_mut().for_each(|source| source.fetch_if_due(client, left));
         Scan {
             client: client.clone(),
-            origin: None,
+            origin: client.clone(),
             options,
             reads_ahead,
             range,
@@ -286,7 +297,8 @@ impl Scan {
             heads: BTreeMap::new(),
             last: None,
             at,
-            view: None,
+            view,
+            open_view: None,
             has_failed: false,
         }
     }
@@ -325,11 +337,10 @@ impl Scan {
         loop {
             let polled = ready!(self.poll_sources(context));
             let is_resharded = polled.as_ref().is_err_and(Error::is_resharded);
-            let current = self.origin.as_ref().filter(|_| is_resharded).map(Client::pinned);
-            match current.filter(|it| it.router() != self.client.router()) {
-                Some(client) => self.reroute(client),
-                None => return Poll::Ready(polled),
+            if !is_resharded || self.origin.router() == self.client.router() {
+                return Poll::Ready(polled);
             }
+            self.reroute(self.origin.pinned());
         }
     }
 
@@ -387,7 +398,7 @@ impl Scan {
     }
 
     async fn close_view(&mut self) {
-        if let Some(view) = self.view.take() {
+        if let Some(view) = self.open_view.take() {
             view.close().await;
         }
     }
@@ -412,7 +423,7 @@ impl Stream for Scan {
         let item = self.pop().map(|(item, _)| item);
         match &item {
             Some(item) => self.last = Some(item.key.clone()),
-            None => self.view = None,
+            None => self.open_view = None,
         }
         Poll::Ready(item.map(Ok))
     }

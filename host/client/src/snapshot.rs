@@ -8,10 +8,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_core::ids::ShardId;
 use aspen_core::key::KeyRange;
 use aspen_core::view::Record;
-use aspen_protocol::{Consistency, ScanRequest};
 use futures::future::join_all;
 
 use crate::arguments::to_key;
@@ -20,7 +18,7 @@ use crate::error::{Error, ErrorKind};
 use crate::get::only;
 use crate::options::{ReadAt, ScanOptions};
 use crate::scan::Scan;
-use crate::scan::view::{OpenView, ShardView};
+use crate::scan::view::{OpenView, View};
 
 /// The interval between reads of an idle view. A node closes an unread view after twice this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -28,14 +26,14 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Maximum number of views per shard for ranges that cannot share one. A tenant may hold four.
 const SEPARATE_VIEWS_MAX: usize = 2;
 
-/// The state of the cluster at one point in time. Clones share it.
+/// The state of the cluster at one point in time. Clones share it, and it outlives a reshard.
 ///
 /// It holds one of each shard's few views, so close or drop it when it is no longer needed.
 #[derive(Clone)]
 pub struct Snapshot(Arc<Views>);
 
 struct Views {
-    /// The client, pinned to the layout of the views.
+    /// The client that opened the snapshot.
     client: Client,
     at: ReadAt,
     open: Vec<(KeyRange, OpenView)>,
@@ -62,8 +60,8 @@ impl Client {
     /// As for [`Self::scan`], and `InvalidArgument` for a stale read.
     pub async fn snapshot(&self, ranges: &[KeyRange], at: ReadAt) -> Result<Snapshot, Error> {
         let open = |client: Client| async move {
-            let views = match at {
-                ReadAt::Stale(_) => return Err(Error::invalid("a snapshot cannot be stale")),
+            match at {
+                ReadAt::Stale(_) => Err(Error::invalid("a snapshot cannot be stale")),
                 ReadAt::Latest => {
                     let shards = Vec::from_iter(client.router().all());
                     let now = ReadAt::Time(client.latest_time(&shards).await?);
@@ -75,10 +73,10 @@ impl Client {
                     }
                 }
                 at => Views::open(&client, ranges, at).await,
-            };
-            views.map(Arc::new)
+            }
         };
-        self.rerouting(open).await.map(Snapshot)
+        let views = self.rerouting(open).await?;
+        Ok(Snapshot(Arc::new(Views { client: self.clone(), ..views })))
     }
 }
 
@@ -94,35 +92,32 @@ impl Snapshot {
     /// # Errors
     /// `InvalidArgument` if the snapshot has no history, and was not opened for this range.
     pub fn scan(&self, range: impl Into<KeyRange>) -> Result<Scan, Error> {
-        let Views { client, at, .. } = &*self.0;
+        let Views { client: origin, at, .. } = &*self.0;
         let range: KeyRange = range.into();
-        let options = ScanOptions::default().at(*at);
-        let shards = if range.is_empty() { vec![] } else { client.shards_of(&range) };
-        let view = self.view(&range);
-        let history = at.historical();
-        if view.is_none() && history.is_none() && !shards.is_empty() {
-            return Err(Error::invalid("the snapshot was not opened for this range"));
-        }
-        let part = |shard| match view {
-            Some(view) => view.part(shard),
-            None => Some(ShardView::transient(range.clone(), history?)),
+        let shared = self.view(&range).map(OpenView::view);
+        let reads_ahead = shared.is_some();
+        let view = match (shared, at.historical()) {
+            (Some(view), _) => Some(view),
+            (None, Some(at)) => Some(View::transient(&origin.pinned(), &range, at)),
+            (None, None) if range.is_empty() => None,
+            (None, None) => {
+                return Err(Error::invalid("the snapshot was not opened for this range"));
+            }
         };
-        Ok(Scan::start(client, &shards, &part, range.clone(), options, view.is_some()))
+
+        let client = view.as_ref().map_or(origin, |view| view.client()).pinned();
+        let shards = if range.is_empty() { vec![] } else { client.shards_of(&range) };
+        let options = ScanOptions::default().at(*at);
+        Ok(Scan::start(&client, &shards, view, range, options, reads_ahead).with_origin(origin))
     }
 
     /// Keeps the views from expiring while they are not read. Never completes. Otherwise, a node
     /// closes an idle view, which can be opened again only while the change log covers it.
     pub async fn keep_alive(&self) -> Infallible {
-        let Views { client, open, .. } = &*self.0;
-        let mut parts = vec![];
-        for (range, view) in open {
-            let part = |shard| Some((view.part(shard)?, empty_page(shard, range)));
-            parts.extend(client.router().all().filter_map(part));
-        }
         loop {
             tokio::time::sleep(KEEP_ALIVE).await;
-            // The next scan reports any error.
-            join_all(parts.iter().map(|(part, request)| part.page(client, request.clone()))).await;
+            let touches = Vec::from_iter(self.0.open.iter().map(|(_, open)| open.view().touch()));
+            join_all(touches).await;
         }
     }
 
@@ -184,20 +179,6 @@ impl Views {
 fn span(one: KeyRange, other: KeyRange) -> KeyRange {
     let end = one.end.zip(other.end).map(|(one, other)| one.max(other));
     KeyRange { start: one.start.min(other.start), end }
-}
-
-fn empty_page(shard: ShardId, range: &KeyRange) -> ScanRequest {
-    ScanRequest {
-        shard,
-        range: range.clone(),
-        reverse: false,
-        keys_only: true,
-        limit: 0,
-        bytes: 0,
-        reads: vec![],
-        consistency: Consistency::Linearizable,
-        view: None,
-    }
 }
 
 impl fmt::Debug for Snapshot {

@@ -115,8 +115,8 @@ impl fmt::Display for ErrorReply {
             &Self::WrongShard { shard } => write!(f, "{}", Refusal::WrongShard { shard }),
             Self::Resharded { revision, time } => write!(
                 f,
-                "historical reads cannot precede the last reshard, at {} ({revision}): use a later \
-                 time, or restore a backup",
+                "historical queries and backups cannot precede the last reshard, at {} \
+                 ({revision}): use a later time, or restore a backup",
                 exact_time(*time)
             ),
             Self::Deferred => write!(f, "the request must be sent outside a batch"),

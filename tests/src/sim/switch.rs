@@ -145,14 +145,18 @@ async fn use_both_layouts(site: &Site<'_>, client: &Client, stale: &Client) -> V
     acknowledged.into_iter().flatten().collect()
 }
 
-/// A read from before the switch must be refused, because the moved keys have no history.
+/// The new shards have no history of the moved keys. A client finds it on the old shards, except
+/// in a read of internal records, which must be refused.
 async fn read_history(client: &Client, time: Timestamp) {
     let options = ScanOptions::default().at(ReadAt::Time(time));
     for key in moving(client) {
-        let read = client.scan_all(prefix(&key), options.clone()).await;
-        let is_refused = read.is_err_and(|error| error.kind() == ErrorKind::Compacted);
-        assert!(is_refused, "reshard: {key} is read as of a time before the switch");
+        let items = client.scan_all(prefix(&key), options).await.unwrap();
+        let values = Vec::from_iter(items.iter().map(|item| item.record.value.as_bytes()));
+        assert_eq!(values, [b"first"], "reshard: {key} is wrong as of a time before the switch");
     }
+    let read = client.scan_all(KeyRange::backed_up(), options).await;
+    let is_refused = read.is_err_and(|error| error.kind() == ErrorKind::Compacted);
+    assert!(is_refused, "reshard: a shard is read as of a time before the switch");
 }
 
 /// A range that was read on the old shards is unchanged on them, although a new shard has a key.

@@ -2,13 +2,15 @@
 //! left to the simulator.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use aspen_backup::{Files, FollowOptions, Keys, Restorable};
+use aspen_client::tables::{ImportMode, ImportRow, Query};
 use aspen_client::{
     Client, ConsumerOptions, ErrorKind, Expiry, FirstRun, Invocation, Item, KeyRange, Lease,
-    QuotaLimit, ReadAt, Retention, ScanOptions, Val, WatchFrom, ttl,
+    QuotaLimit, ReadAt, Retention, ScanOptions, Snapshot, Val, WatchFrom, ttl,
 };
 use aspen_core::limits::QUOTAS_MAX;
 use aspen_core::placement::{PlacementChange, Reshard, ReshardPhase};
@@ -17,9 +19,11 @@ use aspen_node::{NodeHandler, Timing};
 use aspen_protocol::Request;
 use aspen_tables::guest::Operation::{Insert, NextId};
 use aspen_tables::schema::Schema;
+use aspen_tables::value::Value;
 use aspen_tests::cluster::{Cluster, to_node};
 use aspen_tests::guests::component;
 use aspen_tests::tables::{self, INDEXES, ITEM, audit, execute, row, schema, shop};
+use futures::TryStreamExt;
 use futures::future::{join_all, try_join_all};
 
 use crate::cluster::tenants::{tenant, until};
@@ -55,6 +59,12 @@ async fn all(client: &Client) -> Vec<Item> {
 
 async fn fill(client: &Client, prefix: &str, keys: u32) {
     try_join_all((0..keys).map(|it| client.put(format!("{prefix}{it}"), "1"))).await.unwrap();
+}
+
+/// Returns rows to import, each with its id as its price.
+fn rows(ids: Range<u32>, code: fn(u32) -> Option<u32>) -> Vec<Vec<(String, Value)>> {
+    let names = ["shop", "id", "color", "code", "price"].map(String::from);
+    ids.map(|id| names.clone().into_iter().zip(row(id, "red", code(id), id)).collect()).collect()
 }
 
 /// Returns the number of keys that the first node stores, including hidden ones.
@@ -268,17 +278,137 @@ async fn quota_limit_is_cluster_wide_so_all_quotas_fit_after_shrinking() {
 }
 
 #[tokio::test]
-async fn reads_from_before_the_switch_are_refused() {
+async fn historical_reads_reach_back_across_switches() {
     let (cluster, client) = start(1).await;
     fill(&client, "k", 20).await;
-    let time = client.watermark(KeyRange::all()).await.unwrap().time;
-    reshard(&cluster, 3).await;
-    let old = client.scan_all(KeyRange::all(), ScanOptions::default().at(ReadAt::Time(time))).await;
-    let error = old.unwrap_err();
+    let mut states = vec![];
+    for (round, shards) in [3, 2].into_iter().enumerate() {
+        let at = ReadAt::Time(client.watermark(KeyRange::all()).await.unwrap().time);
+        states.push((at, all(&client).await));
+        // Keys are deleted, created and overwritten on both sides of the switch.
+        client.delete(format!("k1{round}")).await.unwrap();
+        fill(&client, &format!("a{round}/"), 8).await;
+        fill(&client, "k", 5).await;
+        reshard(&cluster, shards).await;
+        client.delete(format!("k1{}", round + 5)).await.unwrap();
+        fill(&client, "k", 8).await;
+    }
+
+    for (at, state) in &states {
+        let options = ScanOptions::default().at(*at);
+        assert_eq!(client.scan_all(KeyRange::all(), options).await.unwrap(), *state);
+        let mut reversed = client.scan_all(KeyRange::all(), options.reverse(true)).await.unwrap();
+        reversed.reverse();
+        assert_eq!(reversed, *state);
+        // Every shard begins with keys that were created later.
+        assert_eq!(client.scan_all(KeyRange::all(), options.limit(1)).await.unwrap(), state[..1]);
+    }
+    let (at, first) = &states[0];
+    let deleted = first.iter().find(|item| item.key.as_bytes() == b"k10").unwrap();
+    for at in [*at, ReadAt::Revision(deleted.record.mod_revision)] {
+        assert_eq!(client.get_at("k10", at).await.unwrap().as_ref(), Some(&deleted.record));
+    }
+
+    let internal = client.scan_all(KeyRange::backed_up(), ScanOptions::default().at(*at)).await;
+    let error = internal.unwrap_err();
     assert!(
         error.kind() == ErrorKind::Compacted && error.to_string().contains("reshard"),
         "{error}"
     );
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn snapshots_outlive_a_switch_and_the_loss_of_their_views() {
+    let (mut cluster, client) = start(1).await;
+    fill(&client, "k", 20).await;
+    client.put("other", "before").await.unwrap();
+    let before = all(&client).await;
+    let range = KeyRange::prefix("k");
+    let ranges = std::slice::from_ref(&range);
+    let pinned = client.snapshot(ranges, ReadAt::Snapshot).await.unwrap();
+    let historical = client.snapshot(ranges, ReadAt::Latest).await.unwrap();
+    let read = async |snapshot: &Snapshot| -> Vec<Item> {
+        snapshot.scan(range.clone()).unwrap().try_collect().await.unwrap()
+    };
+    fill(&client, "k", 10).await;
+    client.delete("other").await.unwrap();
+
+    // A node closes a pinned view that is not read.
+    tokio::select! {
+        () = reshard(&cluster, 3) => {}
+        never = pinned.keep_alive() => match never {},
+    }
+    fill(&client, "k", 30).await;
+    assert_eq!(read(&pinned).await, before[..20]);
+    assert_eq!(read(&historical).await, before[..20]);
+    // This key is outside the snapshot's view.
+    assert_eq!(historical.get("other").await.unwrap().as_ref(), Some(&before[20].record));
+
+    cluster.stop_node(0).await;
+    cluster.start_node(0).await;
+    assert_eq!(read(&historical).await, before[..20]);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn snapshot_scan_of_a_table_continues_after_a_switch() {
+    let (cluster, client) = start(1).await;
+    client.functions().upload(ITEM, tables::component(&schema(1, &["by_price"]))).await.unwrap();
+    let tables = client.tables();
+    assert_eq!(tables.import(ITEM, rows(0..200, |_| None), ImportMode::Insert).await.unwrap(), []);
+    let mut query = Query::index("by_price", []);
+    let mut at = ReadAt::Snapshot;
+    let mut seen = tables.next_rows(ITEM, &mut query, &mut at).await.unwrap().unwrap();
+    assert!(seen.len() < 200);
+
+    assert_eq!(tables.import(ITEM, rows(0..220, Some), ImportMode::Upsert).await.unwrap(), []);
+    reshard(&cluster, 3).await;
+    while let Some(page) = tables.next_rows(ITEM, &mut query, &mut at).await.unwrap() {
+        seen.extend(page);
+    }
+    assert_eq!(seen.len(), 200);
+    assert!(seen.iter().all(|row| row.fields.get("code") == Some(&Value::Null)));
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn import_continues_under_a_layout_that_its_client_has_not_seen() {
+    let (cluster, client) = start(1).await;
+    client.functions().upload(ITEM, tables::component(&schema(1, &INDEXES))).await.unwrap();
+    let table = client.tables().describe(ITEM).await.unwrap();
+    for (first, shards) in [(0, 4), (16, 2)] {
+        // Each two rows have the same unique code, so the second one must be rejected.
+        let rows = rows(first..first + 16, |id| Some(id / 2)).into_iter();
+        let rows = rows.map(|fields| ImportRow::new(&table, fields).unwrap()).collect();
+        reshard(&cluster, shards).await;
+        let rejected = client.tables().import_rows(&table, rows, ImportMode::Insert).await.unwrap();
+        let positions = Vec::from_iter(rejected.iter().map(|(position, _)| *position));
+        assert_eq!(positions, [1, 3, 5, 7, 9, 11, 13, 15]);
+    }
+    assert_eq!(audit(&client).await.unwrap().len(), 16);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn scan_of_timers_returns_each_once_across_switches() {
+    let cluster = Cluster::with_shards(1, 3, Timing::default()).await;
+    let client = cluster.client().await;
+    client.functions().upload("probe", component("probe")).await.unwrap();
+    let names = Vec::from_iter((10..34).map(|number| format!("{{{number}}}")));
+    for name in &names {
+        let args = [name.as_str().into(), 0u32.into(), false.into()];
+        let later = FirstRun::After(1 << 30);
+        client.timers().set("probe", name, "ring", &args, later, None).await.unwrap();
+    }
+    let mut scan = std::pin::pin!(client.timers().scan(Default::default()));
+    let mut seen = vec![scan.try_next().await.unwrap().unwrap().name().to_string()];
+    reshard(&cluster, 2).await;
+    while let Some(timer) = scan.try_next().await.unwrap() {
+        seen.push(timer.name().to_string());
+    }
+    seen.sort();
+    assert_eq!(seen, names);
     cluster.stop().await;
 }
 

@@ -82,11 +82,14 @@ impl PausedConsumer {
         let ((range, reported), (_, start)) = (open(&self.position)?, open(&self.start)?);
         let reported = BTreeMap::from_iter(reported);
         let start = BTreeMap::from_iter(start);
+        // The oldest position may precede a reshard, and then refers to the shards of that time.
+        let oldest = start.values().min().copied().unwrap_or_default();
+        let router = client.layout_at_revision(oldest).router;
         let options = ScanOptions::default().keys_only(true);
         let mut scan = client.scan(range, options).await?;
         while let Some(items) = scan.next_page().await? {
             for Item { key, record } in items {
-                let shard = client.router().shard(key.as_bytes());
+                let shard = router.shard(key.as_bytes());
                 let written = Some(&record.mod_revision);
                 // The key was on another shard if the cursor precedes a reshard.
                 let delivered = if reported.keys().eq(start.keys()) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{ShardId, Timestamp};
 use aspen_core::key::Key;
-use aspen_core::state::{FirstRun, NewTimer, Timer, TimerFilter, TimerId};
+use aspen_core::state::{FirstRun, NewTimer, Timer, TimerFilter, TimerId, TimerPage};
 use aspen_core::val::Val;
 use aspen_protocol::request;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
@@ -78,44 +78,25 @@ impl<'a> Timers<'a> {
         Ok(resumed.await?.contains(&true))
     }
 
-    /// Returns the selected timers, shard by shard. Each page is read linearizably. Without a
-    /// component, requires the `admin` or `backup` permission. A reshard ends the stream with an
-    /// error; [`Self::list`] starts again instead.
+    /// Returns the selected timers, shard by shard. Each page is read linearizably, and no timer is
+    /// returned twice. Without a component, requires the `admin` or `backup` permission.
     pub fn scan(self, filter: TimerFilter) -> impl Stream<Item = Result<Timer, Error>> + 'a {
-        let first = (self.client.pinned(), ShardId::new(0), None, Some(Reroutes::default()));
-        let pages = stream::try_unfold(first, move |(mut client, shard, after, mut reroutes)| {
-            let request = request::Timers { shard, filter: filter.clone(), after };
-            async move {
-                if !client.router().has(shard) {
-                    return Ok::<_, Error>(None);
-                }
-                let page = loop {
-                    match client.send(shard, request.clone()).await {
-                        // Only the first page can start again.
-                        Err(error)
-                            if reroutes
-                                .as_mut()
-                                .is_some_and(|it| it.retries(self.client, &error)) =>
-                        {
-                            client = self.client.pinned();
-                        }
-                        page => break page?,
-                    }
-                };
-                let next = ShardId::new(shard.get() + u16::from(page.next.is_none()));
-                Ok(Some((stream::iter(page.timers).map(Ok), (client, next, page.next, None))))
-            }
+        let scan = TimerScan {
+            origin: self.client.clone(),
+            filter,
+            position: Position::first(self.client),
+            earlier: vec![],
+        };
+        let pages = stream::try_unfold(scan, |mut scan| async move {
+            let Some(timers) = scan.next_page().await? else { return Ok::<_, Error>(None) };
+            Ok(Some((stream::iter(timers).map(Ok::<Timer, Error>), scan)))
         });
         pages.try_flatten().boxed()
     }
 
     /// Returns the first `limit` timers of [`Self::scan`], sorted by component and name.
     pub async fn list(self, filter: TimerFilter, limit: usize) -> Result<Vec<Timer>, Error> {
-        let filter = &filter;
-        let list = |client: Client| async move {
-            client.timers().scan(filter.clone()).take(limit).try_collect().await
-        };
-        let mut timers: Vec<Timer> = self.client.rerouting(list).await?;
+        let mut timers: Vec<Timer> = self.scan(filter).take(limit).try_collect().await?;
         timers.sort_by_cached_key(Timer::id);
         Ok(timers)
     }
@@ -126,6 +107,67 @@ impl<'a> Timers<'a> {
             client.must_propose(client.router().shard(name.as_bytes()), command).await
         };
         self.client.rerouting(propose).await
+    }
+}
+
+/// A scan of the timers. After a reshard it starts again, and skips what it has already passed.
+struct TimerScan {
+    /// The client that opened the scan.
+    origin: Client,
+    filter: TimerFilter,
+    position: Position,
+    /// How far the scan had come under each earlier layout.
+    earlier: Vec<Position>,
+}
+
+/// The position of a [`TimerScan`] under one layout.
+struct Position {
+    /// The client, pinned to that layout.
+    client: Client,
+    shard: ShardId,
+    /// The last record that was read on `shard`.
+    after: Option<Key>,
+}
+
+impl TimerScan {
+    /// Returns the next timers, possibly none, or `None` at the end.
+    async fn next_page(&mut self) -> Result<Option<Vec<Timer>>, Error> {
+        let mut reroutes = Reroutes::default();
+        let TimerPage { mut timers, next } = loop {
+            let shard = self.position.shard;
+            if !self.position.client.router().has(shard) {
+                return Ok(None);
+            }
+            let after = self.position.after.clone();
+            let request = request::Timers { shard, filter: self.filter.clone(), after };
+            let page = self.position.client.send(shard, request).await;
+            match page {
+                Err(error) if reroutes.retries(&self.origin, &error) => {
+                    let first = Position::first(&self.origin);
+                    self.earlier.push(std::mem::replace(&mut self.position, first));
+                }
+                page => break page?,
+            }
+        };
+
+        if next.is_none() {
+            self.position.shard = ShardId::new(self.position.shard.get() + 1);
+        }
+        self.position.after = next;
+        timers.retain(|timer| !self.earlier.iter().any(|position| position.has_passed(timer)));
+        Ok(Some(timers))
+    }
+}
+
+impl Position {
+    fn first(origin: &Client) -> Position {
+        Position { client: origin.pinned(), shard: ShardId::new(0), after: None }
+    }
+
+    fn has_passed(&self, timer: &Timer) -> bool {
+        let Ok(key) = timer.id().key() else { return false };
+        let shard = self.client.router().shard(key.as_bytes());
+        shard < self.shard || (shard == self.shard && Some(key) <= self.after)
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use crate::client::Client;
 use crate::error::Error;
 use crate::options::{SCAN_BUFFER_BYTES, ScanOptions};
-use crate::scan::view::ShardView;
+use crate::scan::view::View;
 
 /// The page size for one shard, and whether to prefetch.
 #[derive(Clone, Copy)]
@@ -33,7 +33,7 @@ pub struct PageSize {
 pub struct Source {
     shard: ShardId,
     /// The view of a consistent scan.
-    view: Option<Arc<ShardView>>,
+    view: Option<Arc<View>>,
     options: ScanOptions,
     size: PageSize,
     /// The part of the range still to be fetched, if any.
@@ -72,7 +72,7 @@ impl Source {
     /// Creates a source for `range` on `shard`.
     pub fn new(
         shard: ShardId,
-        view: Option<Arc<ShardView>>,
+        view: Option<Arc<View>>,
         range: KeyRange,
         options: ScanOptions,
         size: PageSize,
@@ -175,7 +175,7 @@ impl Source {
         let view = self.view.clone();
         self.fetch = Some(Fetch(tokio::spawn(async move {
             match view {
-                Some(view) => view.page(&client, scan).await,
+                Some(view) => view.page(scan).await,
                 None => client.read_page(scan).await?.map_err(|_| Error::protocol()),
             }
         })));

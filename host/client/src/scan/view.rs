@@ -1,46 +1,74 @@
 //! The view used by a consistent scan. The nodes that pinned it keep it open until the scan ends.
 //!
 //! Guarantees that dropping or closing a view notifies the nodes. If that message is lost, the view
-//! times out. Out of scope: how views are made consistent (`aspen-node`).
+//! times out. An open view outlives a reshard. If a historical view is lost afterward, a successor
+//! on the new shards shows the same point in time (`undo.rs`). Out of scope: how views are made
+//! consistent (`aspen-node`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aspen_core::ids::{ShardId, ViewId};
 use aspen_core::key::KeyRange;
+use aspen_core::placement::ShardLayout;
 use aspen_core::sync::Mutex;
 use aspen_core::view::{At, Page};
 use aspen_net::PeerAddr;
-use aspen_protocol::{ErrorReply, ScanRequest, TypedRequest, ViewInfo, request};
+use aspen_protocol::{Consistency, ErrorReply, ScanRequest, TypedRequest, ViewInfo, request};
 use futures::future::join_all;
-use tokio::sync::oneshot;
+use tokio::sync::{OnceCell, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::options::ReadAt;
+use crate::scan::undo::Undo;
 
 /// Delay before retrying an unresponsive node, whose connection may have broken.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A view of all shards of a scan.
+/// Keeps a view and its successors open.
 pub struct OpenView {
-    parts: BTreeMap<ShardId, Arc<ShardView>>,
+    view: Arc<View>,
     /// Dropped when the scan ends.
     in_use: oneshot::Sender<()>,
     closed: JoinHandle<()>,
 }
 
+/// A view of a range on the shards of one layout.
+pub struct View {
+    /// The client, pinned to the layout of `parts`.
+    client: Client,
+    range: KeyRange,
+    kind: Kind,
+    parts: BTreeMap<ShardId, Part>,
+    /// The switch to this layout, if the view shows an earlier point in time.
+    switch: Option<ShardLayout>,
+    undo: OnceCell<Undo>,
+    /// The same view under a later layout.
+    successor: OnceLock<Arc<View>>,
+}
+
+/// What a view shows, and for how long it occupies the nodes.
+#[derive(Clone, Copy)]
+enum Kind {
+    /// The state that the nodes pinned. It cannot be opened again.
+    Pinned,
+    /// An earlier state. If a part is lost, the shard's leader can open it again.
+    Historical(At),
+    /// Like `Historical`, but each page opens and closes a view of its own.
+    Transient(At),
+}
+
 /// One shard's part of a view.
-pub struct ShardView {
-    /// `None` if each page opens and closes a view of its own.
+#[derive(Default)]
+struct Part {
+    /// `None` until the part is opened.
     holder: Mutex<Option<Holder>>,
-    /// What a historical view shows. If the view is lost, the shard's leader can open it again.
-    history: Option<(KeyRange, At)>,
-    /// Keeps concurrent reads from each opening a replacement.
-    reopening: tokio::sync::Mutex<()>,
+    /// Keeps concurrent reads from each opening the part.
+    opening: tokio::sync::Mutex<()>,
 }
 
 /// The view of one shard, and the node that holds it.
@@ -51,7 +79,8 @@ struct Holder {
 }
 
 impl OpenView {
-    /// Opens the view of `range` that `at` needs, if any. The range spans `shards`.
+    /// Opens the view of `range` that `at` needs, if any. The range spans `shards` in the layout to
+    /// which `client` is pinned.
     pub async fn open_at(
         client: &Client,
         range: &KeyRange,
@@ -73,7 +102,15 @@ impl OpenView {
     ) -> Result<OpenView, Error> {
         let shard = if let [only] = shards { *only } else { ShardId::new(0) };
         let request = request::OpenView { shard, range: range.clone() };
-        Self::new(client, shards, send(client, shard, request).await?, None)
+        let holders = send(client, shard, request).await?;
+
+        let mut view = View::new(client, range, &[], Kind::Pinned);
+        for (shard, holder) in holders {
+            view.parts.insert(shard, Part { holder: Mutex::new(Some(holder)), ..Part::default() });
+        }
+        let is_complete = shards.iter().all(|shard| view.parts.contains_key(shard));
+        let open = Self::new(view);
+        if is_complete { Ok(open) } else { Err(Error::protocol()) }
     }
 
     async fn open_historical(
@@ -82,66 +119,47 @@ impl OpenView {
         shards: &[ShardId],
         at: At,
     ) -> Result<OpenView, Error> {
-        if shards.len() > 1 && matches!(at, At::Revision(_)) {
+        let view = View::new(client, range, shards, Kind::Historical(at));
+        // A revision from before the switch belongs to the earlier layout, which `Undo` checks.
+        if shards.len() > 1 && matches!(at, At::Revision(_)) && view.switch.is_none() {
             return Err(Error::revision_spans_shards());
         }
-        let (client, range, shards) = (client.clone(), range.clone(), shards.to_vec());
+        let open = Self::new(view);
         // A task of its own closes the views that were opened, if one fails or the scan is dropped.
         let opened = tokio::spawn(async move {
-            let open = |shard: &ShardId| Holder::open_historical(&client, *shard, &range, at);
-            let results = join_all(shards.iter().map(open)).await;
-            let (mut holders, mut failure) = (BTreeMap::new(), None);
-            for (shard, result) in shards.iter().zip(results) {
-                match result {
-                    Ok(holder) => drop(holders.insert(*shard, holder)),
-                    Err(error) => failure = failure.or(Some(error)),
-                }
-            }
-            let view = Self::new(&client, &[], holders, Some((range, at)))?;
-            let Some(error) = failure else { return Ok(view) };
-            view.close().await;
+            let view = open.view();
+            let Err(error) = view.open_parts().await else { return Ok(open) };
+            open.close().await;
             Err(error)
         });
         opened.await.map_err(|_| Error::protocol())?
     }
 
-    fn new(
-        client: &Client,
-        shards: &[ShardId],
-        holders: BTreeMap<ShardId, Holder>,
-        history: Option<(KeyRange, At)>,
-    ) -> Result<OpenView, Error> {
-        let part = |(shard, holder)| {
-            let holder = Mutex::new(Some(holder));
-            let reopening = tokio::sync::Mutex::new(());
-            (shard, Arc::new(ShardView { holder, history: history.clone(), reopening }))
-        };
-        let parts: BTreeMap<_, _> = holders.into_iter().map(part).collect();
-        let to_close = parts.clone();
+    fn new(view: View) -> OpenView {
+        let view = Arc::new(view);
+        let to_close = view.clone();
         let (in_use, over) = oneshot::channel::<()>();
-        let client = client.clone();
         let closed = tokio::spawn(async move {
             // Nothing is ever sent: dropping the sender is the signal.
             let _: Result<(), _> = over.await;
-            // One request closes the view on all of a node's shards.
-            let views: BTreeSet<Holder> = to_close.values().filter_map(|it| it.holder()).collect();
-            let link = client.link();
+            let holders = to_close.holders();
+            let link = to_close.client.link();
             let close = |Holder { view, node }| async move {
                 link.send_to_node(&node, request::CloseView { view }).await
             };
             // A node that misses this request closes the view after an idle timeout.
-            join_all(views.into_iter().map(close)).await;
+            join_all(holders.into_iter().map(close)).await;
         });
-        let opened = OpenView { parts, in_use, closed };
-        if !shards.iter().all(|shard| opened.parts.contains_key(shard)) {
-            return Err(Error::protocol());
-        }
-        Ok(opened)
+        OpenView { view, in_use, closed }
     }
 
-    /// Returns the view of a shard, if it is one of those that the view was opened for.
-    pub fn part(&self, shard: ShardId) -> Option<Arc<ShardView>> {
-        self.parts.get(&shard).cloned()
+    /// Returns the view that new scans should read: the latest successor, if there is one.
+    pub fn view(&self) -> Arc<View> {
+        let mut view = &self.view;
+        while let Some(successor) = view.successor.get() {
+            view = successor;
+        }
+        view.clone()
     }
 
     /// Closes the view and waits until the nodes are notified.
@@ -152,36 +170,160 @@ impl OpenView {
     }
 }
 
-impl ShardView {
-    /// Returns a historical view that occupies a node only while a page is being read.
-    pub fn transient(range: KeyRange, at: At) -> Arc<ShardView> {
-        let reopening = tokio::sync::Mutex::new(());
-        Arc::new(ShardView { holder: Mutex::new(None), history: Some((range, at)), reopening })
+impl View {
+    fn new(client: &Client, range: &KeyRange, shards: &[ShardId], kind: Kind) -> View {
+        View {
+            client: client.clone(),
+            range: range.clone(),
+            kind,
+            parts: shards.iter().map(|shard| (*shard, Part::default())).collect(),
+            switch: kind.at().and_then(|at| Undo::switch_after(client, range, at)),
+            undo: OnceCell::new(),
+            successor: OnceLock::new(),
+        }
+    }
+
+    /// Returns a historical view that occupies a node only while a page is being read. `client`
+    /// must be pinned.
+    pub fn transient(client: &Client, range: &KeyRange, at: At) -> Arc<View> {
+        Arc::new(View::new(client, range, &[], Kind::Transient(at)))
+    }
+
+    /// Returns the client that is pinned to the view's layout.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns the same view under a later layout, which is that of `client` unless another scan
+    /// has asked first. Its parts are opened when they are read.
+    pub fn successor(&self, client: &Client) -> Arc<View> {
+        let successor = self.successor.get_or_init(|| {
+            Arc::new(View::new(client, &self.range, &client.shards_of(&self.range), self.kind))
+        });
+        successor.clone()
     }
 
     /// Reads one page of the view.
-    pub async fn page(&self, client: &Client, scan: ScanRequest) -> Result<Page, Error> {
-        let Some(holder) = self.holder() else {
-            let (_, at) = self.history.as_ref().ok_or_else(Error::protocol)?;
-            // A task of its own closes the view even if the scan is dropped.
-            let page = tokio::spawn(Holder::only_page(client.clone(), scan, *at));
-            return page.await.map_err(|_| Error::protocol())?;
-        };
-        let page = holder.page(client, scan.clone()).await;
-        let is_lost = page.as_ref().is_err_and(|it| it.reply() == Some(&ErrorReply::ViewLost));
-        let Some((range, at)) = self.history.as_ref().filter(|_| is_lost) else { return page };
-        let turn = self.reopening.lock().await;
-        let holder = match self.holder().filter(|current| *current != holder) {
-            Some(reopened) => reopened,
-            None => Holder::open_historical(client, scan.shard, range, *at).await?,
-        };
-        *self.holder.lock() = Some(holder);
-        drop(turn);
-        holder.page(client, scan).await
+    pub async fn page(&self, mut scan: ScanRequest) -> Result<Page, Error> {
+        let Some(undo) = self.undo().await? else { return self.stored_page(scan).await };
+        loop {
+            let Page { items, more, .. } = self.stored_page(scan.clone()).await?;
+            let last = items.last().filter(|_| more).map(|item| item.key.clone());
+            let covered = match &last {
+                Some(last) => scan.range.up_to(last, scan.reverse),
+                None => scan.range.clone(),
+            };
+            let items = undo.apply(&scan, &covered, items)?;
+            match last {
+                // All of these keys were created later, and only the last page may be empty.
+                Some(last) if items.is_empty() => {
+                    scan.range = scan.range.beyond(&last, scan.reverse);
+                    scan.limit = scan.limit.saturating_mul(2);
+                }
+                _ => return Ok(Page { revision: undo.revision(), items, more }),
+            }
+        }
     }
 
-    fn holder(&self) -> Option<Holder> {
-        *self.holder.lock()
+    /// Keeps the nodes from closing the view as idle. The next page reports any error.
+    pub async fn touch(self: Arc<Self>) {
+        let mut reads = vec![];
+        for shard in self.parts.keys() {
+            reads.push(self.stored_page(empty_page(*shard, &self.range)));
+        }
+        join_all(reads).await;
+    }
+
+    /// Returns the changes to undo, if the view shows a point in time before its layout.
+    async fn undo(&self) -> Result<Option<&Undo>, Error> {
+        let Some((at, switch)) = self.kind.at().zip(self.switch) else { return Ok(None) };
+        // The future is boxed because it is large and rarely needed.
+        let read = Box::pin(Undo::read(&self.client, &self.range, at, switch));
+        self.undo.get_or_try_init(|| read).await.map(Some)
+    }
+
+    /// Returns the point in time that the shards serve, or `None` if they have pinned the view.
+    fn stored_at(&self) -> Option<At> {
+        self.switch.map(|switch| At::Revision(switch.revision)).or(self.kind.at())
+    }
+
+    /// Reads one page as its shard serves it.
+    async fn stored_page(&self, scan: ScanRequest) -> Result<Page, Error> {
+        if let (Kind::Transient(_), Some(at)) = (self.kind, self.stored_at()) {
+            // A task of its own closes the view even if the scan is dropped.
+            let page = tokio::spawn(Holder::only_page(self.client.clone(), scan, at));
+            return page.await.map_err(|_| Error::protocol())?;
+        }
+        let holder = self.holder(scan.shard, None).await?;
+        match holder.page(&self.client, scan.clone()).await {
+            Err(error) if error.reply() == Some(&ErrorReply::ViewLost) => {}
+            page => return page,
+        }
+        let reopened = self.holder(scan.shard, Some(holder)).await?;
+        reopened.page(&self.client, scan).await
+    }
+
+    /// Opens every part. Waits for all shards, so that none opens its part after an error.
+    async fn open_parts(&self) -> Result<(), Error> {
+        self.undo().await?;
+        let mut holders = vec![];
+        for shard in self.parts.keys() {
+            holders.push(self.holder(*shard, None));
+        }
+        for holder in join_all(holders).await {
+            holder?;
+        }
+        Ok(())
+    }
+
+    /// Returns the holder of a shard's part. Opens the part unless it has one other than `lost`.
+    async fn holder(&self, shard: ShardId, lost: Option<Holder>) -> Result<Holder, Error> {
+        let part = self.parts.get(&shard).ok_or_else(Error::protocol)?;
+        let _turn = part.opening.lock().await;
+        let current = *part.holder.lock();
+        if let Some(holder) = current
+            && current != lost
+        {
+            return Ok(holder);
+        }
+
+        let at = self.stored_at().ok_or_else(|| Error::from(ErrorReply::ViewLost).about(shard))?;
+        let holder = Holder::open_historical(&self.client, shard, &self.range, at).await?;
+        *part.holder.lock() = Some(holder);
+        Ok(holder)
+    }
+
+    /// Returns the holders of this view and its successors. One request closes a view on all of a
+    /// node's shards, so each is listed once.
+    fn holders(&self) -> BTreeSet<Holder> {
+        let mut holders = self.successor.get().map(|view| view.holders()).unwrap_or_default();
+        for part in self.parts.values() {
+            holders.extend(*part.holder.lock());
+        }
+        holders
+    }
+}
+
+impl Kind {
+    fn at(self) -> Option<At> {
+        match self {
+            Kind::Pinned => None,
+            Kind::Historical(at) | Kind::Transient(at) => Some(at),
+        }
+    }
+}
+
+fn empty_page(shard: ShardId, range: &KeyRange) -> ScanRequest {
+    ScanRequest {
+        shard,
+        range: range.clone(),
+        reverse: false,
+        keys_only: true,
+        limit: 0,
+        bytes: 0,
+        reads: vec![],
+        consistency: Consistency::Linearizable,
+        view: None,
     }
 }
 

@@ -26,6 +26,7 @@ use futures::TryStreamExt;
 use super::descriptors::key_of;
 use super::replicated::Difference;
 use crate::arguments::to_key;
+use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::handles::{SchemaEvent, Tables};
 use crate::options::{ReadAt, ScanOptions};
@@ -144,16 +145,15 @@ impl Tables<'_> {
         let jobs = self.jobs().await?;
         let is_changing =
             jobs.iter().any(|job| job.is_running() && job.spec.tables.contains(&registered.name));
-        let shards = self.client.router().all();
-        let keys = shards.map(|shard| key_of(table, shard)).collect::<Result<Vec<_>, _>>()?;
-        let copies = self.client.get_many(keys.clone(), ReadAt::Latest).await?.records;
+        let read = |client: Client| async move { client.tables().schema_copies(table).await };
+        let copies = self.client.rerouting(read).await?;
         // The copies differ while a job changes the table, and that job replaces all of them.
         if is_changing || self.describe(table).await? != registered {
             return Ok(vec![]);
         }
 
         let mut problems = vec![];
-        for (key, copy) in keys.into_iter().zip(copies) {
+        for (key, copy) in copies {
             let copy = copy.and_then(|copy| Descriptor::decode(table, copy.value.as_bytes()).ok());
             if copy.as_ref() != Some(&registered) {
                 problems.push(Problem { kind: ProblemKind::WrongSchema, key, is_repaired: repair });
@@ -163,6 +163,14 @@ impl Tables<'_> {
             self.change_catalog(CatalogChange::RepairTable { table: table.into() }).await?;
         }
         Ok(problems)
+    }
+
+    /// Returns the key and the record of each shard's copy of a descriptor.
+    async fn schema_copies(self, table: &str) -> Result<Vec<(Key, Option<Record>)>, Error> {
+        let shards = self.client.router().all();
+        let keys = shards.map(|shard| key_of(table, shard)).collect::<Result<Vec<_>, _>>()?;
+        let copies = self.client.get_many(keys.clone(), ReadAt::Latest).await?.records;
+        Ok(keys.into_iter().zip(copies).collect())
     }
 
     async fn examine(self, table: &Descriptor) -> Result<Checker<'_>, Error> {

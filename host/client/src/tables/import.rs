@@ -2,6 +2,7 @@
 //!
 //! Guarantees that a row is stored only in the version that it was written for, that an upsert
 //! changes only the fields that it names, and that of two conflicting rows the first is written.
+//! After a reshard, the import continues with the rows that are left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,9 @@ use futures::future::try_join_all;
 
 use super::batch::Batch;
 use super::descriptors::live;
-use super::rewrite::{Rejections, STEP_BYTES, Step, Task, Work, writes_per_key};
+use super::rewrite::{Progress, Rejections, STEP_BYTES, Step, Task, Work, writes_per_key};
+use crate::client::Client;
+use crate::client::layouts::Reroutes;
 use crate::error::{Error, ErrorKind};
 use crate::handles::Tables;
 
@@ -144,17 +147,27 @@ impl Tables<'_> {
         mode: ImportMode,
     ) -> Result<Vec<(usize, TableError)>, Error> {
         let spans_shards = table.replicated || table.indexes.iter().any(|it| it.index.global);
-        let is_local = !spans_shards || self.client.router().only().is_some();
         let keys = rows.iter_mut().map(|row| std::mem::take(&mut row.key));
-        let tasks = keys.enumerate().map(|(position, key)| Task { position, key }).collect();
-        let import = Import { table, rows, mode, is_local };
-        let mut rejections = vec![];
-        for (round, tasks) in import.rounds(self, tasks).await?.into_iter().enumerate() {
-            let written = self.rewrite(&table.name, &import, tasks).await;
-            rejections.extend(written.map_err(|error| error.partial_if(round > 0))?);
+        let left = keys.enumerate().map(|(position, key)| Task { position, key }).collect();
+        let mut progress = Progress { left, ..Progress::default() };
+        let mut import = Import { table, rows, mode, is_local: false };
+        let mut reroutes = Reroutes::default();
+        loop {
+            // The rounds and the size of the transactions depend on the layout.
+            let client = self.client.pinned();
+            import.is_local = !spans_shards || client.router().only().is_some();
+            let tasks = std::mem::take(&mut progress.left);
+            let rounds = import.rounds(self, tasks).await;
+            let rounds = rounds.map_err(|error| error.partial_if(progress.has_started))?;
+            match import.write_rounds(&client, rounds, &mut progress).await {
+                Ok(()) => break,
+                Err(error) if reroutes.retries(self.client, &error) => {}
+                Err(error) => return Err(error.partial_if(progress.has_started)),
+            }
+            progress.left.sort_by_key(|task| task.position);
         }
-        rejections.sort_by_key(|(position, _)| *position);
-        Ok(rejections)
+        progress.rejections.sort_by_key(|(position, _)| *position);
+        Ok(progress.rejections)
     }
 }
 
@@ -241,6 +254,25 @@ impl Work for Import<'_> {
 }
 
 impl Import<'_> {
+    /// Writes the rounds in order. After an error, `progress` has the tasks that are left.
+    async fn write_rounds(
+        &self,
+        client: &Client,
+        rounds: Vec<Vec<Task>>,
+        progress: &mut Progress,
+    ) -> Result<(), Error> {
+        let mut written = Ok(());
+        for tasks in rounds {
+            if written.is_ok() {
+                let name = &self.table.name;
+                written = client.tables().rewrite_with(name, self, tasks, progress).await;
+            } else {
+                progress.left.extend(tasks);
+            }
+        }
+        written
+    }
+
     /// Shards are written concurrently. This splits the tasks into consecutive rounds, so that rows
     /// which take or free the same value of a global unique index are written in their order.
     async fn rounds(&self, tables: Tables<'_>, tasks: Vec<Task>) -> Result<Vec<Vec<Task>>, Error> {

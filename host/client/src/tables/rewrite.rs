@@ -42,6 +42,16 @@ pub struct Task {
 /// The rejected rows, by position.
 pub type Rejections = Vec<(usize, TableError)>;
 
+/// What has become of the tasks of a rewrite, which may have failed.
+#[derive(Default)]
+pub(super) struct Progress {
+    pub rejections: Rejections,
+    /// The tasks that were neither written nor rejected.
+    pub left: Vec<Task>,
+    /// True if any task was written or rejected.
+    pub has_started: bool,
+}
+
 /// One transaction on one shard.
 pub struct Step<'a> {
     pub tables: Tables<'a>,
@@ -91,12 +101,27 @@ pub trait Work: Sync {
 }
 
 impl Tables<'_> {
+    /// Runs the tasks of a job. The layout cannot change while a job is running.
     pub async fn rewrite<W: Work>(
         self,
         table: &str,
         work: &W,
         tasks: Vec<Task>,
     ) -> Result<Rejections, Error> {
+        let mut progress = Progress::default();
+        self.rewrite_with(table, work, tasks, &mut progress).await?;
+        Ok(progress.rejections)
+    }
+
+    /// Runs tasks, and adds the results to `progress` even after an error. A shard's tasks are
+    /// written under its own descriptor, so the client must be pinned if the layout may change.
+    pub(super) async fn rewrite_with<W: Work>(
+        self,
+        table: &str,
+        work: &W,
+        tasks: Vec<Task>,
+        progress: &mut Progress,
+    ) -> Result<(), Error> {
         let mut by_shard: BTreeMap<ShardId, Vec<Task>> = BTreeMap::new();
         for task in tasks {
             by_shard.entry(self.client.router().shard(&task.key)).or_default().push(task);
@@ -118,11 +143,17 @@ impl Tables<'_> {
                 errors.extend(join_all(running).await.into_iter().filter_map(Result::err));
             }
         }
-        let is_partial = W::IS_VISIBLE && writers.iter().any(|it| it.done > 0);
-        match errors.into_iter().max_by_key(|error| error.kind() == ErrorKind::OutcomeUnknown) {
-            Some(error) => Err(error.partial_if(is_partial)),
-            None => Ok(writers.into_iter().flat_map(|writer| writer.rejections).collect()),
+        for mut writer in writers {
+            progress.has_started |= writer.done > 0;
+            progress.left.extend(writer.tasks.split_off(writer.done));
+            progress.rejections.extend(writer.rejections);
         }
+
+        // The tasks that are left may be repeated only if a reshard caused every error.
+        let gravest = errors
+            .into_iter()
+            .max_by_key(|error| (error.kind() == ErrorKind::OutcomeUnknown, !error.is_resharded()));
+        gravest.map_or(Ok(()), Err)
     }
 }
 

@@ -9,7 +9,6 @@ use aspen_client::{
 };
 use aspen_core::change::ChangeSet;
 use aspen_core::placement::is_shared_key;
-use aspen_protocol::ErrorReply;
 
 use crate::sim::site::Worker;
 use crate::sim::workloads::watches::portable;
@@ -33,8 +32,6 @@ pub async fn back_up(worker: Worker) {
     while worker.continues().await {
         match follow(&worker, &mut backup, &mut compared).await {
             Ok(()) => {}
-            // A historical read does not reach back beyond a reshard, but the watch does.
-            Err(error) if matches!(error.reply(), Some(ErrorReply::Resharded { .. })) => {}
             // Runs with large values retain no changes.
             Err(error) if error.kind() == ErrorKind::Compacted => {
                 assert!(error.horizon().is_none(), "backup: changes are missing");

@@ -10,7 +10,9 @@
 //! Prints one line per distinct hash among a shard's replicas. Problems and remedies follow on
 //! standard error. A mismatch or corruption is reported in preference to an unreachable replica.
 
-use aspen_client::{Client, KeyRange, ReplicaVerification, ShardVerification, VerificationError};
+use aspen_client::{
+    Client, ErrorReply, KeyRange, ReplicaVerification, ShardVerification, VerificationError,
+};
 use aspen_core::ids::{NodeId, ShardId, Timestamp};
 use clap::Args;
 use serde_json::{Value as Json, json};
@@ -84,11 +86,19 @@ pub async fn run(client: &Client, options: &Verify) -> Result<(), Failure> {
 /// Prints the hash of all records.
 async fn records(client: &Client, options: &Verify) -> Result<(), Failure> {
     let bar = Bar::new("read");
-    let time = match options.at {
-        Some(at) => Timestamp::new(at),
-        None => client.watermark(KeyRange::all()).await?.time,
+    let (time, hash) = loop {
+        let time = match options.at {
+            Some(at) => Timestamp::new(at),
+            None => client.watermark(KeyRange::all()).await?.time,
+        };
+        match RecordsHash::of_cluster(client, Some(time), |size| bar.add(size)).await {
+            // The hash covers internal records, whose history ends with a reshard.
+            Err(error)
+                if options.at.is_none()
+                    && matches!(error.reply(), Some(ErrorReply::Resharded { .. })) => {}
+            hash => break (time, hash?),
+        }
     };
-    let hash = RecordsHash::of_cluster(client, Some(time), |size| bar.add(size)).await?;
     bar.end("read", options.json, bar.done(), Some(hash), &[(time, time)], &[])
 }
 

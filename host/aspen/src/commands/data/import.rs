@@ -153,12 +153,14 @@ async fn import(
         let mut shards: BTreeMap<_, BTreeMap<Key, Value>> = BTreeMap::new();
         let mut batch = vec![];
         let read = read_batch(&mut entries, |key, value| batch.push((key, value)));
+        // Two lines with the same key must join the same transaction, even during a reshard.
+        let router = client.router();
         for (key, value) in batch {
             if !filter.admit(client, (&key, &value), options.force.is_set).await? {
                 continue;
             }
             bar.inc(1);
-            let of_shard = shards.entry(client.router().shard(key.as_bytes())).or_default();
+            let of_shard = shards.entry(router.shard(key.as_bytes())).or_default();
             if !options.if_absent || !of_shard.contains_key(&key) {
                 of_shard.insert(key, value);
             }
@@ -285,7 +287,7 @@ fn bytes(json: &Json) -> Option<Vec<u8>> {
     }
 }
 
-/// Writes keys that belong to one shard, and returns how many were written.
+/// Writes keys that belonged to one shard in one transaction, and returns how many were written.
 async fn write(
     client: &Client,
     mut keys: BTreeMap<Key, Value>,

@@ -83,16 +83,28 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     let (calls, skipped) = calls(client, options).await?;
     let Skipped { without_arguments, timers, beyond_limit } = skipped;
     let replay_call = |set: ChangeSet| async move {
-        let (was, now) = client.functions().replay(set.shard, set.revision, component).await?;
-        Ok::<_, Failure>((set, was, now))
+        let replayed = client.functions().replay(set.shard, set.revision, component).await;
+        match replayed {
+            Ok((was, now)) => Ok(Some((set, was, now))),
+            // A shard cannot run a function on its state from before a reshard.
+            Err(_) if client.layouts().iter().any(|layout| layout.revision > set.revision) => {
+                Ok(None)
+            }
+            Err(error) => Err(Failure::from(error)),
+        }
     };
+    let selected = calls.len() as u64;
     let bar = progress_bar("replayed {pos} of {len} calls, {eta} left");
-    bar.set_length(calls.len() as u64);
+    bar.set_length(selected);
     let ran = iter(calls).map(replay_call).buffered(CONCURRENCY).inspect(|_| bar.inc(1));
-    let add = async |differences: Differences, ran| Ok(differences.add(ran));
+    let add = async |differences: Differences, ran: Option<CallComparison>| match ran {
+        Some(ran) => Ok(differences.add(ran)),
+        None => Ok(differences),
+    };
     let found = ran.try_fold(Differences::default(), add).await?;
     bar.finish_and_clear();
     let Differences { calls, results, writes, fuel, fuel_was, fuel_now, first } = found;
+    let before_reshard = selected - calls;
     let rows = &mut Rows::default();
     for reply in first.iter().flat_map(|(_, was, now)| [was, now]) {
         rows.prepare_writes(client, &reply.effects).await;
@@ -111,7 +123,8 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
         return print_json(&json!({
             "calls": calls, "other_results": results, "other_writes": writes, "other_fuel": fuel,
             "fuel_was": fuel_was, "fuel_now": fuel_now, "without_arguments": without_arguments,
-            "timers": timers, "beyond_limit": beyond_limit, "first": first,
+            "timers": timers, "beyond_limit": beyond_limit, "before_reshard": before_reshard,
+            "first": first,
         }));
     }
     let ratio = fuel_now as f64 / fuel_was.max(1) as f64;
@@ -123,6 +136,7 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
         (without_arguments, "whose arguments were too large to retain"),
         (timers, "made by timers"),
         (beyond_limit, "beyond --limit"),
+        (before_reshard, "from before a reshard"),
     ] {
         if count > 0 {
             print_line(&format!("skipped {count} calls {reason}"))?;
