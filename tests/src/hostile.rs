@@ -208,7 +208,13 @@ impl Hostile {
         let is_cross_shard = self.choices.below(4) == 0;
         then.extend(is_cross_shard.then(|| self.operation(other)));
         let otherwise = self.is_rare().then(|| vec![self.operation(key)]);
-        let transact = Transact { reads: self.reads(), then, otherwise, return_values: true };
+        let transact = Transact {
+            reads: self.reads(),
+            then,
+            otherwise,
+            return_values: true,
+            reservation: None,
+        };
         match is_cross_shard {
             true => Request::CrossShard {
                 shard,
@@ -392,6 +398,7 @@ impl Hostile {
         let (index, publisher) = (LogIndex::new(number), Caller::new([number as u8; 32]));
         let signature = Box::new(Signature { component, publisher, bytes: "s".into() });
         let proof = Some(JoinProof { operator: publisher, signature: "s".into() });
+        let reservation = TxnId::of_client(Timestamp::new(number), number);
         let all = [
             Request::Cluster,
             Request::Status,
@@ -420,6 +427,15 @@ impl Hostile {
             Request::ChangeLog { shard },
             Request::Time { shard },
             Request::Holdings { shard },
+            Request::ReserveKeys {
+                shard,
+                reservation: self.is_rare().then_some(reservation),
+                // Reserving the keys of the other requests would leave those waiting.
+                reads: vec![Key::try_from("h/reserved").expect("the key is short")],
+                ranges: vec![KeyRange::prefix("h/reserved/"), KeyRange::from("h/9".."h/0")],
+                writes: vec![],
+            },
+            Request::ReleaseKeys { shard, reservation },
             Request::StoredComponents,
             Request::Tables { shard, name: self.is_rare().then(|| "h/{".repeat(400)) },
             Request::AwaitCatalog { shard, version: CatalogVersion::new(number) },

@@ -32,6 +32,7 @@
 //! - `get`: point reads
 //! - `watch`: live and historical key changes
 //! - `snapshot`: several scans at one point in time
+//! - `reservation`: keeping other writers off the keys of a transaction
 //! - `transaction`: atomic groups of reads and writes
 //! - `leases`: keys that are removed together
 //! - `consumer`: exactly-once change processing
@@ -69,6 +70,7 @@ mod get;
 mod watch;
 mod snapshot;
 
+mod reservation;
 mod transaction;
 
 mod leases;

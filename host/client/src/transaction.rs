@@ -11,6 +11,8 @@
 //! - The commit validates all reads. It carries a request id, so the writes are applied at most
 //!   once, even if a reply is lost.
 //! - A conflict returns the current records, so a retry usually needs no reads.
+//! - After several conflicts, an attempt reserves the keys that it reads (`reservation.rs`), so
+//!   continuous writers cannot starve it.
 //!
 //! Reads on different shards may be mutually inconsistent until the commit validates them. A
 //! closure may therefore see a cross-shard invariant violated, but that attempt will not commit.

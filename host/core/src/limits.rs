@@ -271,6 +271,10 @@ pub const GROUP_BYTES_MAX: usize = 512 << 10;
 /// Maximum number of prepared groups and reservations per shard; further ones are rejected.
 pub const PREPARED_MAX: usize = 4096;
 
+/// Maximum number of reservations that the clients of one principal hold on a shard. Every write is
+/// compared with each of them. Further transactions run without a reservation until one has ended.
+pub const CLIENT_RESERVATIONS_MAX: usize = 64;
+
 /// Maximum total size of the keys and values in all of a shard's prepared transactions: 64 MiB of
 /// memory.
 pub const PREPARED_BYTES_MAX: usize = 64 << 20;

@@ -13,9 +13,9 @@ use aspen_core::cross_shard::{
 };
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::{Call, CallEnd, CallResult};
-use aspen_core::ids::{ComponentHash, ComponentRef, Name, Owner, ShardId, Timestamp};
+use aspen_core::ids::{ComponentHash, ComponentRef, Name, Owner, ShardId, Timestamp, TxnId};
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::limits::READ_AHEAD_BYTES;
+use aspen_core::limits::{CLIENT_RESERVATIONS_MAX, READ_AHEAD_BYTES};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::State;
 use aspen_core::transaction::{Transact, WriteOp};
@@ -215,6 +215,42 @@ fn reservation_blocks_only_younger_writes_and_attempts() {
             assert_eq!(is_blocked, is_older || !reserves);
         }
     }
+}
+
+/// Reserves the rival's key for a client, and returns the reservation unless it is refused.
+fn reserve_for_client(world: &mut World, owner: u64, started: u64, nonce: u64) -> Option<TxnId> {
+    let txn = TxnId::of_client(Timestamp::new(started), nonce);
+    let locks = LockSet { reads: [key(1, "b")].into(), ..LockSet::default() };
+    let reserve = Reserve { txn, owner: Owner::new(owner), priority: txn.started, locks };
+    (world.one(1, Command::Reserve(reserve)) == Outcome::Ticked).then_some(txn)
+}
+
+#[test]
+fn holder_of_a_reservation_waits_only_for_older_ones() {
+    let mut world = world();
+    let older = reserve_for_client(&mut world, 1, 990, 1).unwrap();
+    let younger = reserve_for_client(&mut world, 1, 995, 2).unwrap();
+    let mut write = |reservation| {
+        let append = append(&world.models[1], &key(1, "b"), 9);
+        world.one(1, Command::Transact(Transact { reservation, ..Transact::writes([append]) }))
+    };
+    let locked = |by| Outcome::Refused(Refusal::Locked { by });
+    assert_eq!(write(None), locked(younger));
+    assert_eq!(write(Some(TxnId::of_client(Timestamp::new(1), 3))), locked(younger));
+    assert_eq!(write(Some(younger)), locked(older));
+    assert!(matches!(write(Some(older)), Outcome::Committed { .. }));
+}
+
+#[test]
+fn clients_of_one_principal_hold_a_limited_number_of_reservations() {
+    let mut world = world();
+    let limit = CLIENT_RESERVATIONS_MAX as u64;
+    for nonce in 0..limit {
+        assert!(reserve_for_client(&mut world, 1, 990, nonce).is_some());
+    }
+    assert_eq!(reserve_for_client(&mut world, 1, 990, limit), None);
+    assert!(reserve_for_client(&mut world, 1, 990, 0).is_some(), "it replaces an existing one");
+    assert!(reserve_for_client(&mut world, 2, 990, limit).is_some());
 }
 
 /// Otherwise, each short scan could add a page from every shard to the cache.

@@ -280,7 +280,7 @@ fn txn_votes_include_operation_results() {
         reads: vec![Read::key(b.clone(), Expectation::Version(Version::new(7)))],
         then: vec![set(&b, "then")],
         otherwise: Some(vec![get, set(&b, "else"), set(&a, "3"), delete, set(&a, "4")]),
-        return_values: false,
+        ..Transact::default()
     };
     let mut attempt = Attempt::new(world, 1, &whole);
     attempt.run();

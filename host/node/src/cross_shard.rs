@@ -18,6 +18,6 @@ mod sweep;
 
 pub use attempts::Attempts;
 pub use driver::{drive, propose_on};
-pub use locks::{Waiter, locked_by, settle, unlocked, wait_for_writers};
-pub use participant::{propose, reserve};
+pub use locks::{Waiter, is_live_reservation, locked_by, settle, unlocked, wait_for_writers};
+pub use participant::{propose, reserve, reserve_for_client};
 pub use sweep::sweep;

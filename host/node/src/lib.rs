@@ -18,6 +18,7 @@
 //! - `cross_shard`: two-phase commit
 //! - `reads`: gets, scans, watches and views
 //! - `access`: RBAC, budgets and the audit log
+//! - `reservations`: the keys that clients reserve for their transactions
 //! - `functions`: compilation, scheduling and queries
 //! - `group_commit`: cross-shard transactions and calls, from the request to its outcome
 //! - `timers`: firing and listing timers
@@ -58,6 +59,7 @@ mod placement;
 mod cross_shard;
 mod reads;
 mod access;
+mod reservations;
 mod functions;
 mod group_commit;
 mod timers;

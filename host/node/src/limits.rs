@@ -68,9 +68,9 @@ pub const BATCH_LOCK_WAIT: Duration = Duration::from_millis(100);
 /// How long a reservation waits for those ahead of it. Less than `LEADER_ATTEMPT_WAIT`.
 pub const RESERVE_WAIT: Duration = Duration::from_secs(1);
 
-/// How long a tenant's reservation may block others. Less than [`LOCKED_WAIT`], and enough for
-/// several runs with the default fuel limit.
-pub const TENANT_RESERVATION_MAX: Duration = Duration::from_secs(2);
+/// How long the reservation of a client, or of a tenant's call, may block others. Less than
+/// [`LOCKED_WAIT`], and enough for several runs with the default fuel limit.
+pub const RESERVATION_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Delay between attempts to find another shard's leader.
 pub const LEADER_RETRY: Duration = Duration::from_millis(50);

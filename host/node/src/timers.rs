@@ -28,7 +28,7 @@ use crate::access::{self, Author, KnownClient, Meter, budgets};
 use crate::cross_shard::{Waiter, locked_by, wait_for_writers};
 use crate::functions::{Estimate, Executor, FunctionRunner, is_preempted};
 use crate::group_commit::{GroupCommit, fire_cross_shard};
-use crate::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, RESERVE_WAIT};
+use crate::limits::{EXPIRY_CHECK_INTERVAL, EXPIRY_CHECK_SHARE, LOCKED_WAIT, RESERVE_WAIT};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, PeriodicWork, synced_leader};
 
@@ -351,11 +351,18 @@ async fn complete(
     arrived: Instant,
 ) -> Option<()> {
     let runner = &*groups.runner;
-    let mut waiter = Waiter::for_write(&runner.node, replica, run.entry.stamp, RESERVE_WAIT);
+    // The reservations of clients expire, but can follow each other without a gap. A run that gave
+    // up would lose its place in the queue.
+    let is_reserved = locked_by(&outcome).is_some_and(|by| by.is_held_by_client());
+    let limit = if is_reserved { LOCKED_WAIT } else { RESERVE_WAIT };
+    let mut waiter = Waiter::for_write(&runner.node, replica, run.entry.stamp, limit);
     let mut lock_waits = 0;
     while let Some(by) = locked_by(&outcome) {
         // The locks of a failed coordinator must not delay the owner's other timers repeatedly.
-        (u128::from(replica.now().since(by.started)) < RESERVE_WAIT.as_millis()).then_some(())?;
+        let is_overdue = u128::from(replica.now().since(by.started)) >= RESERVE_WAIT.as_millis();
+        if is_overdue && !by.is_held_by_client() {
+            return None;
+        }
         waiter.wait(by).await.ok()?;
         lock_waits += 1;
         outcome = Box::pin(propose(runner, replica, &run)).await?;

@@ -39,6 +39,9 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
         Request::Audit { .. } | Request::SetBudget { .. } => grant.require(Permission::Admin),
         // View ids are random, so only the client that opened the view knows its id.
         Request::CloseView { .. } => Ok(()),
+        // The node reserves only the keys that the client may write, and checks who releases them.
+        // A denial would fail a transaction that reads other keys too.
+        Request::ReserveKeys { .. } | Request::ReleaseKeys { .. } => Ok(()),
         Request::Status
         | Request::Disk
         | Request::Resharding { .. }

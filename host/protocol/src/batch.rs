@@ -56,6 +56,8 @@ pub fn queue_of(request: &Request) -> Option<(Queue, usize)> {
             (Queue::CrossShard(*shard), BATCH_OPERATIONS_MAX / BATCH_READERS_MAX, &call.reads)
         }
         Request::Write { shard, command, .. } if !is_upkeep(request) => match command {
+            // The reply would wait for the writes in its batch that the reservation blocks.
+            Command::Transact(it) if it.reservation.is_some() => return None,
             Command::Transact(it) => (Queue::Writes(*shard), command.weight(), &it.reads),
             Command::Call(it) => (Queue::Writes(*shard), command.weight(), &it.reads),
             _ => return None,

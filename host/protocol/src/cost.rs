@@ -33,6 +33,9 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
     let (reads, operations): (&[Read], usize) = match request {
         Request::Get { keys, reads, .. } => (reads, keys.len()),
         Request::Scan(scan) => (&scan.reads, 0),
+        Request::ReserveKeys { reads, ranges, writes, .. } => {
+            (&[], reads.len() + ranges.len() + writes.len())
+        }
         Request::Write { command: Command::WriteForJob(step), .. } => {
             (&step.transact.reads, step.transact.then.len())
         }
@@ -51,6 +54,8 @@ pub fn before(request: &Request, bytes: usize) -> u64 {
         Request::Write { command: Command::WriteForJob(step), .. } => {
             step.deleted_bytes.min(CHANGE_SET_BYTES_MAX as u64) / METERED_UNIT_BYTES
         }
+        // Every write on the shard is compared with a reservation.
+        Request::ReserveKeys { .. } => SEARCH_UNITS,
         Request::Query(query) if query.cross_shard => SEARCH_UNITS,
         Request::Describe { .. } | Request::Components | Request::Timers { .. } => SEARCH_UNITS,
         Request::Tables { name: None, .. } | Request::AwaitCatalog { .. } => SEARCH_UNITS,
@@ -111,7 +116,7 @@ fn revoked(result: &OperationResult) -> u64 {
 /// requests.
 pub fn is_upkeep(request: &Request) -> bool {
     match request {
-        Request::Cluster | Request::CloseView { .. } => true,
+        Request::Cluster | Request::CloseView { .. } | Request::ReleaseKeys { .. } => true,
         Request::Write { command: Command::OpenSession, .. } => true,
         Request::Write { command: Command::Transact(it), .. } => {
             it.reads.is_empty() && it.operations().all(|op| matches!(op, Operation::KeepAlive(_)))

@@ -95,6 +95,7 @@ impl<'a> Redactor<'a> {
             // These responses contain no keys.
             Response::Cluster(_) | Response::Status(_) | Response::Disk(_) => {}
             Response::Placed { .. } | Response::Joined { .. } | Response::AccessChanged { .. } => {}
+            Response::KeysReserved(_) | Response::KeysReleased { .. } => {}
             Response::Resharding(_) | Response::LaggingShards(_) => {}
             Response::View(_) | Response::ViewClosed | Response::Manifest(_) => {}
             Response::ProtocolRaised | Response::Verifying { .. } | Response::SignatureAdded => {}

@@ -22,7 +22,7 @@ use aspen_core::entry::{CatalogChange, Command, QueryReply};
 use aspen_core::function::{Call, CallRecord, FunctionStatistics, Manifest};
 use aspen_core::ids::{
     Caller, CatalogVersion, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, NodeId, Owner,
-    RequestId, Revision, ShardId, Timestamp, ViewId,
+    RequestId, Revision, ShardId, Timestamp, TxnId, ViewId,
 };
 use aspen_core::key::{Key, KeyRange, Pattern, Value};
 use aspen_core::limits::IDEMPOTENCY_RESULT_BYTES_MAX;
@@ -313,6 +313,21 @@ requests! {
     /// List the catalog's tables, or one of them, with their descriptors as JSON. Must be sent to
     /// the leader of `shard`, which is shard 0.
     read Tables { shard: ShardId, name: Option<String> } -> Tables(Vec<(String, Value)>);
+
+    /// Reserve keys for a short time, so that younger writes to them wait. Must be sent to the
+    /// leader of `shard`. Ignores the keys and ranges that the client may not write. Returns the
+    /// reservation's id, or `None` if it was not granted.
+    read ReserveKeys {
+        shard: ShardId,
+        /// The reservation whose keys on this shard are replaced; `None` starts a new one.
+        reservation: Option<TxnId>,
+        reads: Vec<Key>,
+        ranges: Vec<KeyRange>,
+        writes: Vec<Key>,
+    } -> KeysReserved(Option<TxnId>);
+
+    /// Release a shard's part of a reservation. Must be sent to the leader of `shard`.
+    read ReleaseKeys { shard: ShardId, reservation: TxnId } -> KeysReleased { has_expired: bool };
 }
 
 impl Request {

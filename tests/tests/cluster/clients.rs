@@ -18,7 +18,7 @@ use aspen_core::entry::{CatalogChange, Command};
 use aspen_core::function::Call;
 use aspen_core::ids::{
     Caller, ComponentHash, LeaseId, LogIndex, Name, NodeId, ProfileId, RequestId, Revision,
-    SessionId, ShardId, Timestamp, ViewId,
+    SessionId, ShardId, Timestamp, TxnId, ViewId,
 };
 use aspen_core::key::{Key, KeyRange, Pattern, Value};
 use aspen_core::placement::PlacementChange;
@@ -116,6 +116,7 @@ fn about_the_cluster() -> Vec<Request> {
     let (shard, component) = (SHARD, ComponentHash::new([7; 32]));
     let signature = Signature { component, publisher: Caller::new([7; 32]), bytes: "s".into() };
     let change = CatalogChange::SwitchProfile(ProfileId::FIRST);
+    let reservation = TxnId::of_client(Timestamp::new(1), 1);
     vec![
         Request::Cluster,
         Request::Status,
@@ -128,6 +129,14 @@ fn about_the_cluster() -> Vec<Request> {
         Request::Quotas { shard },
         Request::Join { address: "a".into(), version: 3, proof: None, unreached: vec![] },
         Request::Holdings { shard },
+        Request::ReserveKeys {
+            shard,
+            reservation: None,
+            reads: vec![],
+            ranges: vec![],
+            writes: vec![],
+        },
+        Request::ReleaseKeys { shard, reservation },
         Request::Idempotent {
             shard,
             request: RequestId::default(),

@@ -25,6 +25,7 @@ mod paths;
 mod query;
 mod ranges;
 mod replay;
+mod reservations;
 mod reshard;
 mod reuse;
 mod routing;

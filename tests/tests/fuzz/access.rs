@@ -1,7 +1,8 @@
 //! Access list requests and responses for `codec.rs`.
 
 use aspen_core::access::{AccessChange, AccessList, AuditKind, Signature};
-use aspen_core::ids::{Caller, ComponentHash, Name, NodeId, Owner, Timestamp};
+use aspen_core::ids::{Caller, ComponentHash, Name, NodeId, Owner, Timestamp, TxnId};
+use aspen_core::key::{Key, KeyRange};
 use aspen_core::view::AliasTarget;
 use aspen_protocol::{ClientUsage, ErrorReply, Request, Response};
 
@@ -15,6 +16,7 @@ pub fn requests() -> Vec<Request> {
     let (component, publisher) = (ComponentHash::new([7; 32]), Caller::new([7; 32]));
     let signature = Box::new(Signature { component, publisher, bytes: vec![7; 64].into() });
     let sign = Request::AddSignature { name: role.clone(), signature };
+    let reservation = TxnId::of_client(Timestamp::new(300), 7);
     let changes = [AccessChange::SetRole { role, permissions }, key_scope];
     changes
         .into_iter()
@@ -25,6 +27,14 @@ pub fn requests() -> Vec<Request> {
             Request::Usage,
             Request::Holdings { shard: Default::default() },
             sign,
+            Request::ReserveKeys {
+                shard: Default::default(),
+                reservation: Some(reservation),
+                reads: vec![Key::first()],
+                ranges: vec![KeyRange::prefix("a")],
+                writes: vec![Key::first()],
+            },
+            Request::ReleaseKeys { shard: Default::default(), reservation },
             Request::Audit { kind: AuditKind::Denial, after: 300 },
         ])
         .collect()

@@ -104,7 +104,8 @@ fn commands() -> Vec<Command> {
         Operation::Grant { ttl_ms: 300, anchor: None },
     ];
     let otherwise = Some(vec![Operation::Get(key("o"))]);
-    let transact = Transact { reads: reads(), then, otherwise, return_values: true };
+    let transact =
+        Transact { reads: reads(), then, otherwise, return_values: true, reservation: None };
     let component = ComponentRef::Name(Name::new("bank").unwrap());
     let args = encode_vals(&vals()).unwrap();
     let call = Call { reads: reads(), ..Call::new(key("c"), component, "f".into(), args) };

@@ -5,12 +5,14 @@
 //! validates everything that the result was computed from.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::key::{Key, Value};
 use aspen_core::limits::TXN_OPS_MAX;
 use aspen_core::placement::{is_change_marker, is_descriptor_key};
 use aspen_core::transaction::{Read, Transact, WriteOp};
+use aspen_core::two_phase::LockSet;
 use aspen_core::view::Record;
 use aspen_tables::TableError;
 use aspen_tables::TableErrorKind::Invalid;
@@ -22,6 +24,7 @@ use super::replicated::copy_of;
 use crate::error::Error;
 use crate::handles::Tables;
 use crate::options::ReadAt;
+use crate::reservation::ReservedKeys;
 
 #[derive(Default)]
 pub struct Batch {
@@ -30,6 +33,8 @@ pub struct Batch {
     /// True if keys that have not been fetched are taken to be absent. The transaction conflicts if
     /// one exists.
     pub assumes_absent: bool,
+    /// Set if each key is reserved before it is fetched.
+    pub(super) reserved: Option<Arc<ReservedKeys>>,
     records: BTreeMap<Vec<u8>, Option<Record>>,
     /// The keys that the work has read or written.
     used: IndexMap<Key, Access, foldhash::fast::RandomState>,
@@ -44,6 +49,11 @@ struct Access {
 
 impl Batch {
     pub async fn fetch(&mut self, tables: Tables<'_>, keys: Vec<Vec<u8>>) -> Result<(), Error> {
+        if let Some(reserved) = &self.reserved {
+            let reads = keys.iter().filter_map(|key| Key::new(key).ok()).collect();
+            let locks = LockSet { reads, ..LockSet::default() };
+            Box::pin(reserved.add(locks)).await?;
+        }
         for keys in keys.chunks(TXN_OPS_MAX) {
             let found = tables.client.get_many(keys.to_vec(), ReadAt::Latest).await?;
             self.records.extend(keys.iter().cloned().zip(found.records));
@@ -104,7 +114,8 @@ impl Batch {
                 None => {}
             }
         }
-        let transact = Transact { reads, then, ..Transact::default() };
+        let reservation = self.reserved.as_ref().and_then(|reserved| reserved.id());
+        let transact = Transact { reads, then, reservation, ..Transact::default() };
         transact.check()?;
         Ok((result, transact))
     }

@@ -1,14 +1,17 @@
 //! Writes many rows in bounded transactions, for imports and jobs.
 //!
 //! Guarantees that each row commits together with its index entries, under the descriptor of its
-//! shard, and that a rejected row does not affect the others. Out of scope: atomicity across rows.
+//! shard, that a rejected row does not affect the others, and that a frequently written row cannot
+//! starve the work. Out of scope: atomicity across rows.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use aspen_core::ids::ShardId;
 use aspen_core::limits::{TXN_OPS_MAX, VALUE_BYTES_MAX};
 use aspen_core::refusal::Refusal;
+use aspen_core::two_phase::LockSet;
 use aspen_net::Backoff;
 use aspen_protocol::ErrorReply;
 use aspen_tables::TableError;
@@ -21,6 +24,7 @@ use super::batch::Batch;
 use super::descriptors::{key_of, not_found};
 use crate::error::{Error, ErrorKind};
 use crate::handles::Tables;
+use crate::reservation::{Reservation, ReservedKeys};
 
 /// Maximum size of the rows that one transaction replaces. The change log must be able to keep
 /// their previous values.
@@ -28,6 +32,9 @@ pub(super) const STEP_BYTES: usize = VALUE_BYTES_MAX;
 
 /// Maximum number of shards that are written concurrently.
 const CONCURRENT_SHARDS: usize = 8;
+
+/// How often a single row may lose to other writers before its step reserves the keys.
+const OPTIMISTIC_STEPS: u32 = 2;
 
 /// The pause before a job repeats a step that its tenant could not pay for.
 const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
@@ -182,12 +189,18 @@ impl ShardWriter<'_> {
         let mut size = usize::MAX;
         let mut backoff = initial();
         let mut progressed = Instant::now();
+        let mut conflicts = 0;
         while self.done < self.tasks.len() && !work.is_over(self.rejections.len()) {
             let rest = &self.tasks[self.done..];
             let bulk = self.assumes_absent.then(|| work.bulk_size(rest)).flatten();
             size = size.clamp(1, bulk.unwrap_or(usual).min(rest.len()));
             let tasks = &rest[..size];
-            let rejections = match self.step(work, tasks).await.map_err(|it| (it.kind(), it)) {
+            let result = if conflicts < OPTIMISTIC_STEPS {
+                self.step(work, tasks, None).await
+            } else {
+                Box::pin(self.reserving_step(work, tasks)).await
+            };
+            let rejections = match result.map_err(|it| (it.kind(), it)) {
                 Ok(rejections) => rejections,
                 Err((Conflict, _)) if self.assumes_absent => {
                     self.assumes_absent = false;
@@ -203,9 +216,11 @@ impl ShardWriter<'_> {
                 Err((InvalidArgument | FunctionFault | FunctionError, error)) => {
                     vec![(tasks[0].position, Invalid.error(error.to_string()))]
                 }
-                Err((Conflict, _))
+                Err((Conflict, error))
                     if progressed.elapsed() < self.tables.client.link().timeout() =>
                 {
+                    // A conflict that names no key is a schema change, which a reservation delays.
+                    conflicts = if error.conflicts().is_empty() { 0 } else { conflicts + 1 };
                     sleep(backoff.pause().mul_f64(rand::random())).await;
                     continue;
                 }
@@ -219,13 +234,27 @@ impl ShardWriter<'_> {
             self.rejections.extend(rejections);
             self.done += size;
             size += size / 8 + 1;
+            conflicts = 0;
             backoff = initial();
             progressed = Instant::now();
         }
         Ok(())
     }
 
-    async fn step(&self, work: &impl Work, tasks: &[Task]) -> Result<Rejections, Error> {
+    async fn reserving_step(&self, work: &impl Work, tasks: &[Task]) -> Result<Rejections, Error> {
+        let reservation = Reservation::new(self.tables.client, LockSet::default());
+        let reserved = reservation.keys();
+        let result = self.step(work, tasks, Some(reserved)).await;
+        reservation.release().await;
+        result
+    }
+
+    async fn step(
+        &self,
+        work: &impl Work,
+        tasks: &[Task],
+        reserved: Option<Arc<ReservedKeys>>,
+    ) -> Result<Rejections, Error> {
         let ShardWriter { tables, table: name, shard, .. } = *self;
         let descriptor_key = key_of(name, shard)?.as_bytes().to_vec();
         let mut keys = vec![descriptor_key.clone()];
@@ -235,6 +264,7 @@ impl ShardWriter<'_> {
         }
         let mut batch = Batch::default();
         batch.assumes_absent = self.assumes_absent;
+        batch.reserved = reserved;
         batch.fetch(tables, keys).await?;
         let stored = batch.stored(&descriptor_key).ok_or_else(|| not_found(name))?;
         let table = Descriptor::decode(name, stored)?;

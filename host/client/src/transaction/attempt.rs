@@ -8,10 +8,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use aspen_core::entry::Outcome;
-use aspen_core::ids::{Revision, ShardId};
+use aspen_core::ids::{Revision, ShardId, TxnId};
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_core::transaction::{BuildError, Expiry, Transact, WriteOp};
+use aspen_core::two_phase::LockSet;
 use aspen_core::view::Page;
 use aspen_protocol::{Consistency, ScanRequest};
 use futures::future::try_join_all;
@@ -19,6 +20,7 @@ use futures::future::try_join_all;
 use crate::arguments::to_key;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
+use crate::reservation::ReservedKeys;
 use crate::transaction::read_write_set::{CurrentRecords, ReadWriteSet};
 
 /// One attempt of a transaction closure. Clones refer to the same transaction.
@@ -26,13 +28,19 @@ use crate::transaction::read_write_set::{CurrentRecords, ReadWriteSet};
 pub struct Transaction {
     client: Client,
     state: Arc<Mutex<ReadWriteSet>>,
+    /// Set if the attempt reserves each key before it reads it.
+    reserved: Option<Arc<ReservedKeys>>,
 }
 
 impl Transaction {
-    /// Starts an attempt with the records returned by the last conflict.
-    pub(super) fn new(client: &Client, present: CurrentRecords) -> Self {
+    /// Starts an attempt with the records returned by the last conflict. `client` must be pinned.
+    pub(super) fn new(
+        client: Client,
+        present: CurrentRecords,
+        reserved: Option<Arc<ReservedKeys>>,
+    ) -> Self {
         let state = ReadWriteSet { present, ..ReadWriteSet::default() };
-        Self { client: client.pinned(), state: Arc::new(Mutex::new(state)) }
+        Self { client, state: Arc::new(Mutex::new(state)), reserved }
     }
 
     fn locked(&self) -> MutexGuard<'_, ReadWriteSet> {
@@ -59,6 +67,7 @@ impl Transaction {
             let reads = set.read_set(|other| other == shard, &self.client.router());
             (shard, reads, set.ranges.on(shard))
         };
+        self.reserve(|locks| locks.reads.extend([key.clone()])).await?;
         let consistency = Consistency::Linearizable;
         let read = self.client.read_checked(shard, vec![key.clone()], reads, consistency).await;
         let records =
@@ -90,6 +99,8 @@ impl Transaction {
             return Ok(vec![]);
         }
         let mut range: KeyRange = range.into();
+        // The scan may end anywhere in the range.
+        self.reserve(|locks| locks.ranges.insert(&range)).await?;
         let mut found = BTreeMap::new();
         loop {
             // The rest of the range may lie within one tag, which the other shards do not serve.
@@ -113,6 +124,19 @@ impl Transaction {
                 _ => return Ok(found.into_iter().collect()),
             }
         }
+    }
+
+    /// Reserves the keys that `add` lists, if this attempt has a reservation.
+    async fn reserve(&self, add: impl FnOnce(&mut LockSet)) -> Result<(), Error> {
+        let Some(reserved) = &self.reserved else { return Ok(()) };
+        let mut locks = LockSet::default();
+        add(&mut locks);
+        // The future is boxed because it is large and rarely needed.
+        Box::pin(reserved.add(locks)).await.map_err(|error| self.restart(error))
+    }
+
+    fn reservation(&self) -> Option<TxnId> {
+        self.reserved.as_ref()?.id()
     }
 
     /// Reads up to `limit` more entries from one shard, if all earlier reads there are still valid.
@@ -200,6 +224,11 @@ impl Transaction {
         &self.client
     }
 
+    /// Returns the keys that the next attempt will probably use.
+    pub(super) fn footprint(&self, returned: &CurrentRecords) -> LockSet {
+        self.locked().footprint(returned)
+    }
+
     /// Takes the conflict that ended this attempt.
     pub(super) fn take_conflict(&self) -> Option<Error> {
         self.locked().conflict.take()
@@ -222,7 +251,8 @@ impl Transaction {
             return None;
         }
         let client = self.client.without_idempotency_key();
-        let validate = Transact { reads, return_values: true, ..Transact::default() };
+        let reservation = self.reservation();
+        let validate = Transact { reads, return_values: true, reservation, ..Transact::default() };
         let validated = Box::pin(client.commit(validate)).await;
         self.retry_on_conflict(validated).ok()?.err()
     }
@@ -256,7 +286,11 @@ impl Transaction {
         }
         let then = set.writes.values().cloned().map(Into::into).collect();
         let reads = set.read_set(|_| true, &self.client.router());
-        Ok(Transact { return_values: !reads.is_empty(), reads, then, otherwise: None })
+        if reads.is_empty() && set.writes.is_empty() {
+            return Ok(Transact::default());
+        }
+        let reservation = self.reservation();
+        Ok(Transact { return_values: !reads.is_empty(), reads, then, otherwise: None, reservation })
     }
 
     /// Converts a commit's conflict into the current records for the next attempt.

@@ -1,7 +1,9 @@
 //! Transaction closures, which are retried until they commit without a conflict.
 //!
 //! Guarantees that only one attempt commits. Retries back off with jitter so that clients
-//! contending for a key make progress. Out of scope: individual attempts (`attempt.rs`).
+//! contending for a key make progress. That does not help against writers that never conflict, such
+//! as functions, so later attempts reserve their keys. Out of scope: individual attempts
+//! (`attempt.rs`).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,17 +12,27 @@ use std::time::Duration;
 
 use aspen_core::ids::Revision;
 use aspen_core::transaction::Fingerprint;
+use aspen_core::two_phase::LockSet;
 use aspen_net::Backoff;
 use bytes::Bytes;
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
+use crate::reservation::{Reservation, ReservationEnd};
 use crate::transaction::attempt::Transaction;
 use crate::transaction::read_write_set::CurrentRecords;
 
 /// Maximum number of attempts per transaction. With 64 clients contending for one key and jittered
-/// backoff, the worst case is about 30 attempts.
+/// backoff alone, the worst case is about 30 attempts.
 const ATTEMPTS_MAX: u32 = 200;
+
+/// The number of attempts before a transaction reserves its keys. The backoff has then reached
+/// [`PAUSE_MAX`]. A reservation costs two log entries per shard, and delays other writers.
+const OPTIMISTIC_ATTEMPTS: u32 = 8;
+
+/// An attempt that outlasts its reservation has delayed other writers for nothing. The next
+/// reservation then waits until the number of attempts has grown by this factor.
+const EXPIRED_BACKOFF_FACTOR: u32 = 4;
 
 /// Initial backoff limit. It doubles with each attempt, up to [`PAUSE_MAX`]. The client waits a
 /// random fraction of it ("full jitter": Brooker, "Exponential Backoff and Jitter", 2015).
@@ -46,6 +58,9 @@ impl Client {
     /// `work` may run several times. It should read and write only through its [`Transaction`], and
     /// propagate errors. Its reads on different shards may be inconsistent; it then runs again,
     /// even if it returned an error.
+    ///
+    /// After eight conflicts, an attempt reserves the keys that it reads, for up to 2 s. Other
+    /// writes to them wait meanwhile. This applies only to keys that the client may write.
     ///
     /// ```no_run
     /// # async fn example(client: aspen_client::Client)
@@ -114,6 +129,9 @@ impl Client {
             client: self.clone(),
             known: BTreeMap::new(),
             conflict: None,
+            footprint: LockSet::default(),
+            reservation: None,
+            reserves_after: OPTIMISTIC_ATTEMPTS,
             backoff,
             started: 0,
         }
@@ -127,6 +145,12 @@ pub struct Attempts {
     known: CurrentRecords,
     /// The last conflict, which names the contended keys.
     conflict: Option<Error>,
+    /// What the last attempt read and wrote.
+    footprint: LockSet,
+    /// The reservation of the running attempt.
+    reservation: Option<Reservation>,
+    /// The number of attempts after which the next one reserves its keys.
+    reserves_after: u32,
     backoff: Backoff,
     started: u32,
 }
@@ -134,14 +158,17 @@ pub struct Attempts {
 impl Attempts {
     /// Starts the next attempt, backing off first after a conflict.
     pub async fn begin(&mut self) -> Result<Transaction, Error> {
+        // The caller may have abandoned the last attempt.
+        self.release().await;
         if self.started > 0 {
             let pause = self.backoff.pause();
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.0..1.0))).await;
         }
         if self.started >= ATTEMPTS_MAX {
             let reason = format!(
-                "transaction failed on all {ATTEMPTS_MAX} attempts (update hot keys with a \
-                 function, which waits its turn instead)"
+                "transaction failed on all {ATTEMPTS_MAX} attempts (a closure can reserve hot keys \
+                 only briefly, and only if it may write them; shorten it, read them from a \
+                 snapshot, or update them with a function)"
             );
             return Err(match self.conflict.take() {
                 Some(conflict) => conflict.context(&reason),
@@ -153,14 +180,30 @@ impl Attempts {
         if self.started > 1 {
             self.known.clear();
         }
+
+        let client = self.client.pinned();
+        if self.started >= self.reserves_after {
+            self.reservation = Some(Reservation::new(&client, std::mem::take(&mut self.footprint)));
+        }
         self.started += 1;
-        Ok(Transaction::new(&self.client, std::mem::take(&mut self.known)))
+        let reserved = self.reservation.as_ref().map(Reservation::keys);
+        Ok(Transaction::new(client, std::mem::take(&mut self.known), reserved))
     }
 
     /// Finishes an attempt, given the result of the application's code. Returns `None` if the
     /// attempt's reads were invalidated, in which case the caller should retry regardless of that
     /// result.
     pub async fn end<T>(
+        &mut self,
+        transaction: &Transaction,
+        result: Result<T, Error>,
+    ) -> Result<Option<TransactionReply<T>>, Error> {
+        let ended = self.commit(transaction, result).await;
+        self.release().await;
+        ended
+    }
+
+    async fn commit<T>(
         &mut self,
         transaction: &Transaction,
         result: Result<T, Error>,
@@ -189,6 +232,17 @@ impl Attempts {
         arguments: &[u8],
         result: Result<Bytes, E>,
     ) -> Result<Option<Result<TransactionReply<Bytes>, E>>, Error> {
+        let ended = self.commit_once(transaction, arguments, result).await;
+        self.release().await;
+        ended
+    }
+
+    async fn commit_once<E>(
+        &mut self,
+        transaction: &Transaction,
+        arguments: &[u8],
+        result: Result<Bytes, E>,
+    ) -> Result<Option<Result<TransactionReply<Bytes>, E>>, Error> {
         let attempts = self.started;
         let arguments = Fingerprint::of(&("closure", arguments));
         let changed = transaction.take_changed(result.is_err()).await;
@@ -208,8 +262,18 @@ impl Attempts {
     }
 
     fn record_conflict(&mut self, transaction: &Transaction, now: CurrentRecords) {
+        self.footprint = transaction.footprint(&now);
         self.known = now;
         self.conflict = transaction.take_conflict();
+    }
+
+    /// Releases the reservation of the last attempt, if it had one.
+    async fn release(&mut self) {
+        if let Some(reservation) = self.reservation.take()
+            && reservation.release().await == ReservationEnd::Expired
+        {
+            self.reserves_after = self.started * EXPIRED_BACKOFF_FACTOR;
+        }
     }
 }
 

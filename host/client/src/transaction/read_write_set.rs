@@ -12,6 +12,7 @@ use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::placement::ShardRouter;
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{ConflictError, Read, WriteOp};
+use aspen_core::two_phase::LockSet;
 use aspen_core::view::Record;
 use aspen_core::view::{Item, Page};
 
@@ -64,6 +65,19 @@ impl ReadWriteSet {
         let keys = self.reads.iter().filter(|(key, _)| is_wanted(router.shard(key.as_bytes())));
         let keys = keys.map(|(key, record)| Read::key(key.clone(), record));
         keys.chain(self.ranges.reads(&is_wanted)).collect()
+    }
+
+    /// Returns what the attempt has read and written, given the records that its conflict returned.
+    pub fn footprint(&self, returned: &CurrentRecords) -> LockSet {
+        let mut locks = LockSet::default();
+        locks.reads.extend(self.reads.keys().chain(returned.keys()).cloned());
+        locks.writes.extend(self.writes.keys().cloned());
+        for read in self.ranges.reads(|_| true) {
+            if let Read::Range { range, .. } = read {
+                locks.ranges.insert(&range);
+            }
+        }
+        locks
     }
 
     /// Returns the transaction's own write to a key: `Some(None)` for a delete, or `None` if it has

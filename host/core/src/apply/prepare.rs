@@ -16,7 +16,7 @@ use crate::codec::encoded_len;
 use crate::entry::Outcome;
 use crate::ids::{Owner, TxnId, Version};
 use crate::key::{Key, is_internal};
-use crate::limits::{GROUP_BYTES_MAX, RESULTS_BYTES_MAX};
+use crate::limits::{CLIENT_RESERVATIONS_MAX, GROUP_BYTES_MAX, RESULTS_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::state::State;
 use crate::transaction::{Operation, OperationResult, Transact, WriteOp, got_bytes};
@@ -28,12 +28,18 @@ use crate::view::{HostError, Record, View};
 /// Adds a reservation, whether or not it conflicts with others.
 pub fn reserve<S: State>(state: &mut S, context: &Context, reserve: &Reserve) -> Effect {
     let Reserve { txn, owner, priority, mut locks } = reserve.clone();
-    if let Some(held) = state.resident().locks.prepared(&txn) {
+    let all = &state.resident().locks;
+    if let Some(held) = all.prepared(&txn) {
         if held.is_prepared() {
             return Refusal::AttemptOver.into();
         }
-        // A later round of the same attempt extends its reservation.
-        locks.merge(held.locks.clone());
+        // A later round of the same attempt extends its reservation. A client lists all of its keys
+        // each time, so the limits on one request also bound its reservation.
+        if !txn.is_held_by_client() {
+            locks.merge(held.locks.clone());
+        }
+    } else if txn.is_held_by_client() && all.held_by_clients(owner) >= CLIENT_RESERVATIONS_MAX {
+        return Refusal::TooManyPrepared.into();
     }
     match hold(state, context, txn, owner, locks, Stage::Reserved { priority }) {
         Ok(_) => Outcome::Ticked.into(),
@@ -211,7 +217,7 @@ fn check_shares<S: State>(
 /// Votes yes with the result of each operation, or no with the conflicts.
 fn vote<S: State>(state: &S, part: &Part) -> Result<PartVote, HostError> {
     let revision = state.header().revision;
-    let Transact { reads, then, otherwise, return_values } = &part.transact;
+    let Transact { reads, then, otherwise, return_values, .. } = &part.transact;
     let conflicts = match reads::check(state, state.resident(), revision, reads, *return_values)? {
         Ok(conflicts) => conflicts,
         Err(refusal) => return Ok(PartVote::Refused(refusal)),

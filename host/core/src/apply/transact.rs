@@ -41,7 +41,7 @@ pub fn run<S: State>(
 
     // The read set selects the branch. Without an else branch, a conflict ends the transaction.
     let revision = state.header().revision;
-    let Transact { reads, then, otherwise, return_values } = transact;
+    let Transact { reads, then, otherwise, return_values, reservation } = transact;
     let checked = reads::check(state, state.resident(), revision, reads, *return_values)?;
     let conflicts = match checked {
         Ok(conflicts) => conflicts,
@@ -56,7 +56,10 @@ pub fn run<S: State>(
 
     // The writer cannot undo a write, so every reason to refuse the branch is checked first.
     let writes = quotas::writes_of(operations);
-    if let Some(by) = state.resident().locks.reserver(context.priority, writes) {
+    let locks = &state.resident().locks;
+    let held = reservation.filter(|txn| txn.is_held_by_client() && locks.prepared(txn).is_some());
+    let priority = held.map_or(context.priority, |txn| txn.holder_priority());
+    if let Some(by) = locks.reserver(priority, writes) {
         return Ok(Refusal::Locked { by }.into());
     }
     if let Err(refusal) = check_leases(state.resident(), context, operations) {

@@ -88,7 +88,8 @@ impl EntryBatch {
 /// Returns the key and value if the entry is an unconditional put with no options.
 fn as_put(entry: &Entry) -> Option<(&Key, &Value)> {
     if let Command::Transact(transact) = &entry.command
-        && let Transact { reads, then, otherwise: None, return_values: false } = transact
+        && let Transact { reads, then, otherwise: None, return_values: false, reservation: None } =
+            transact
         && let [Operation::Write(WriteOp::Set { key, value, expiry: Expiry::Never })] = &then[..]
     {
         return (reads.is_empty() && entry.seed == 0 && entry.quantum.is_none())
@@ -171,7 +172,7 @@ pub fn decode_batch(bytes: &[u8]) -> Result<Vec<Entry>, CodecError> {
 mod tests {
     use super::*;
     use crate::codec::encode;
-    use crate::ids::{Owner, RequestId, SessionId};
+    use crate::ids::{Owner, RequestId, SessionId, TxnId};
     use crate::transaction::Read;
 
     fn entry(seed: u64) -> Entry {
@@ -246,6 +247,9 @@ mod tests {
             Entry { caller: Caller::new([9; 32]), ..plain(3) },
             put(3, Expiry::After(5), |_| {}),
             put(3, Expiry::Never, |it| it.return_values = true),
+            put(3, Expiry::Never, |it| {
+                it.reservation = Some(TxnId::of_client(Timestamp::new(1), 1))
+            }),
             put(3, Expiry::Never, |it| it.otherwise = Some(vec![])),
             put(3, Expiry::Never, |it| it.reads.push(Read::key(Key::first(), &None))),
             put(3, Expiry::Never, |it| it.then.push(Operation::Get(Key::first()))),

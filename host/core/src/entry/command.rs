@@ -135,7 +135,7 @@ pub enum Command {
     AdvanceJob(Box<JobStep>),
     /// Copies or deletes rows for a job. Sent by the node that runs the job.
     WriteForJob(Box<JobWrite>),
-    /// Queues for the locks of a cross-shard transaction. Proposed by nodes.
+    /// Queues for the locks of a cross-shard transaction, or for a client. Proposed by nodes.
     Reserve(Reserve),
     /// Raises the space alarm with this [allowance](crate::state::SpaceAlarm::allowance), or clears
     /// it. Proposed by the leader, according to the free disk space of the shard's members.

@@ -1,7 +1,7 @@
 //! The ids of requests and of attempts: [`RequestId`] and [`TxnId`].
 //!
 //! A request id makes retries idempotent; see `state/session.rs`. A transaction id identifies one
-//! attempt at a cross-shard transaction.
+//! attempt at a cross-shard transaction, or a reservation that a client holds.
 
 use std::fmt;
 
@@ -38,6 +38,25 @@ pub struct TxnId {
     pub coordinator: ShardId,
     /// A random number that distinguishes attempts with the same start time.
     pub nonce: u64,
+}
+
+impl TxnId {
+    /// Returns the id of a reservation that a client holds. The system group coordinates no
+    /// transactions, so this is never the id of an attempt that prepares.
+    pub fn of_client(started: Timestamp, nonce: u64) -> TxnId {
+        TxnId { started, coordinator: ShardId::SYSTEM, nonce }
+    }
+
+    /// True for an id from [`Self::of_client`].
+    pub fn is_held_by_client(&self) -> bool {
+        self.coordinator == ShardId::SYSTEM
+    }
+
+    /// Returns the priority with which the holder of this reservation commits. It is just ahead of
+    /// the reservation, so the commit waits only for older ones.
+    pub fn holder_priority(&self) -> Timestamp {
+        self.started.before(1)
+    }
 }
 
 impl fmt::Display for TxnId {

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::ids::TxnId;
 use crate::key::Key;
 use crate::limits::{BULK_OPS_MAX, LEASE_TTL_MS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX};
 use crate::placement::{is_change_marker, is_table_key};
@@ -40,6 +41,9 @@ pub struct Transact {
     pub otherwise: Option<Vec<Operation>>,
     /// If true, a conflict returns the current records, so a retry need not reread them.
     pub return_values: bool,
+    /// The reservation under which the client has read. While that exists, the transaction takes
+    /// its place in the queue for locks.
+    pub reservation: Option<TxnId>,
 }
 
 impl Transact {

@@ -141,6 +141,12 @@ impl Locks {
         &self.prepares
     }
 
+    /// Returns the number of reservations that the clients of `owner` hold.
+    pub fn held_by_clients(&self, owner: Owner) -> usize {
+        let all = self.prepared.iter();
+        all.filter(|(txn, held)| txn.is_held_by_client() && held.owner == owner).count()
+    }
+
     /// Returns upper bounds on the number and the size of the prepared writes.
     pub fn size(&self) -> (u64, u64) {
         let parts = self.prepared.values().flat_map(|held| held.parts());

@@ -13,6 +13,9 @@ use crate::two_phase::lock_set::LockSet;
 
 /// Optional first step: queues for the locks that an attempt expects to need. A later reservation
 /// of the same attempt adds to them, and its prepare replaces them.
+///
+/// A client can hold a reservation too ([`TxnId::of_client`]). A later one then replaces it, and it
+/// is never prepared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reserve {
     pub txn: TxnId,

@@ -8,7 +8,7 @@ use aspen_core::entry::{CatalogChange, Command, Deployment, Outcome, Source, Upl
 use aspen_core::function::Call;
 use aspen_core::ids::{
     Caller, CatalogVersion, ComponentHash, ComponentRef, LeaseId, LogIndex, Name, Owner, ProfileId,
-    RequestId, Revision, SessionId, ShardId, Timestamp, ViewId,
+    RequestId, Revision, SessionId, ShardId, Timestamp, TxnId, ViewId,
 };
 use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::PlacementChange;
@@ -89,7 +89,7 @@ fn transact() -> Transact {
         Operation::Get(key("g")),
     ];
     let otherwise = Some(vec![WriteOp::Delete { key: key("d") }.into()]);
-    Transact { reads, then, otherwise, return_values: true }
+    Transact { reads, then, otherwise, return_values: true, reservation: None }
 }
 
 fn timers_of(alias: &str) -> TimerFilter {
@@ -233,6 +233,14 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         view: Some(ViewId::new(3)),
     };
     let revision = Revision::new(1);
+    let reservation = TxnId::of_client(Timestamp::new(1), 1);
+    let reserve = Request::ReserveKeys {
+        shard,
+        reservation: None,
+        reads: vec![key("r")],
+        ranges: vec![range.clone()],
+        writes: vec![key("w")],
+    };
     let removal = AccessChange::RemoveRole { role: name("r") };
     vec![
         (
@@ -242,6 +250,8 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::Scan(scan), vec!["read:p/*", "read:r"]),
         (Request::OpenView { shard, range: range.clone() }, vec!["read:p/*"]),
         (Request::CloseView { view: ViewId::new(3) }, vec![]),
+        (reserve, vec![]),
+        (Request::ReleaseKeys { shard, reservation }, vec![]),
         (
             Request::CrossShard { shard, request, transact: transact(), payer: Default::default() },
             OF_TRANSACT.to_vec(),

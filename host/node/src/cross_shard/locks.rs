@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::cross_shard::attempts::Attempts;
-use crate::limits::{FINISH_WAIT, LOCKED_WAIT, OPERATION_ROUND_TRIPS, TENANT_RESERVATION_MAX};
+use crate::limits::{FINISH_WAIT, LOCKED_WAIT, OPERATION_ROUND_TRIPS, RESERVATION_AGE_MAX};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::{Replica, ReplicaError, WaiterId};
 use crate::replication::{LocalNode, send_to_leader};
@@ -164,13 +164,25 @@ async fn decide_reservation(
     txn: TxnId,
     owner: Owner,
 ) -> Option<Decision> {
-    let age = Duration::from_millis(replica.now().since(txn.started));
-    let tenant_limit = node.timing().allow(TENANT_RESERVATION_MAX, OPERATION_ROUND_TRIPS);
-    if !owner.is_admin() && age > tenant_limit {
+    // There is no coordinator to ask whether a client is still alive.
+    if txn.is_held_by_client() {
+        return is_overdue(node, replica, txn).then_some(Decision::Abort);
+    }
+    if !owner.is_admin() && is_overdue(node, replica, txn) {
         return Some(Decision::Abort);
     }
     let limit = node.timing().allow(LOCK_RESOLVE_DELAY, OPERATION_ROUND_TRIPS);
     timeout(limit, fetch_decision(node, txn)).await.unwrap_or(Some(Decision::Abort))
+}
+
+/// True if an id from a client names a reservation that has begun and has not expired.
+pub fn is_live_reservation(node: &LocalNode, replica: &Replica, txn: TxnId) -> bool {
+    txn.is_held_by_client() && txn.started <= replica.now() && !is_overdue(node, replica, txn)
+}
+
+fn is_overdue(node: &LocalNode, replica: &Replica, txn: TxnId) -> bool {
+    let age = Duration::from_millis(replica.now().since(txn.started));
+    age > node.timing().allow(RESERVATION_AGE_MAX, OPERATION_ROUND_TRIPS)
 }
 
 /// Asks the coordinator's shard. Returns `None` if it does not respond, or is still deciding.

@@ -35,7 +35,7 @@ pub async fn propose(
     }
     // An attempt that has a priority yielded when it made its reservation.
     if let Command::Prepare(Prepare { txn, owner, priority: None, .. }) = &command {
-        yield_to_waiters(node, replica, txn.started, *owner).await;
+        yield_to_waiters(node, replica, txn.started, Some(*owner)).await;
     }
     replica.propose(encode(&replica.entry(layout, command))).await
 }
@@ -48,30 +48,66 @@ pub async fn reserve(
     layout: LayoutId,
     reserve: Reserve,
 ) -> Result<(Fetched, bool), ReplicaError> {
-    let Reserve { txn, owner, priority, locks } = reserve.clone();
+    let has_waited = queue(node, replica, layout, &reserve).await?;
+    yield_to_waiters(node, replica, reserve.priority, Some(reserve.owner)).await;
+
+    // Returning the records saves the coordinator a round trip.
+    let fetch = Fetch::Keys(Vec::from_iter(reserve.locks.reads));
+    Ok((replica.fetch(&fetch, Fetch::read).await?, has_waited))
+}
+
+/// Queues a client's reservation. Returns true if it has reached the front of the queue.
+pub async fn reserve_for_client(
+    node: &LocalNode,
+    replica: &Replica,
+    layout: LayoutId,
+    reserve: Reserve,
+) -> Result<bool, ReplicaError> {
+    queue(node, replica, layout, &reserve).await?;
+    let Reserve { txn, priority, locks, .. } = reserve;
+    let held = replica.reader.locks();
+    if held.prepared(&txn).is_none() || held.blocks_attempt(txn, Some(priority), &locks).is_some() {
+        return Ok(false);
+    }
+    // Any older write would invalidate the client's reads, whoever has blocked it so far.
+    yield_to_waiters(node, replica, priority, None).await;
+    Ok(true)
+}
+
+/// Proposes a reservation, and waits a limited time for those ahead of it. Returns true if there
+/// were any.
+async fn queue(
+    node: &LocalNode,
+    replica: &Replica,
+    layout: LayoutId,
+    reserve: &Reserve,
+) -> Result<bool, ReplicaError> {
+    let Reserve { txn, priority, ref locks, .. } = *reserve;
     // Writes that are proposed after the reservation must be younger than it.
     replica.follow(priority, Duration::MAX);
     let mut entries = EntryBatch::default();
-    entries.push(&replica.entry(layout, Command::Reserve(reserve)));
+    entries.push(&replica.entry(layout, Command::Reserve(reserve.clone())));
     replica.propose_batched(&entries, None).await?;
 
     let until = Instant::now() + node.timing().allow(RESERVE_WAIT, REQUEST_ROUND_TRIPS / 2);
     let mut has_waited = false;
-    while let Some((by, _)) = replica.reader.locks().blocks_attempt(txn, Some(priority), &locks) {
+    while let Some((by, _)) = replica.reader.locks().blocks_attempt(txn, Some(priority), locks) {
         has_waited = true;
         if !unlocked(node, replica, by, until).await || Instant::now() >= until {
             break;
         }
     }
-    yield_to_waiters(node, replica, priority, owner).await;
-
-    // Returning the records saves the coordinator a round trip.
-    let fetch = Fetch::Keys(Vec::from_iter(locks.reads));
-    Ok((replica.fetch(&fetch, Fetch::read).await?, has_waited))
+    Ok(has_waited)
 }
 
-/// Lets the older single-shard requests that locks have blocked go first.
-async fn yield_to_waiters(node: &LocalNode, replica: &Replica, priority: Timestamp, owner: Owner) {
+/// Lets the older single-shard requests go first that the locks of `owner`, or of anyone, have
+/// blocked.
+async fn yield_to_waiters(
+    node: &LocalNode,
+    replica: &Replica,
+    priority: Timestamp,
+    owner: Option<Owner>,
+) {
     let waiters = &replica.lock_waiters;
     let limit = node.timing().allow(WAITER_RETRY_WAIT, REQUEST_ROUND_TRIPS);
     let started = Instant::now();

@@ -32,7 +32,9 @@ use tokio::time::{Instant, timeout};
 
 use crate::cross_shard::drive;
 use crate::functions::{FunctionRunner, ReadState, Revisions, ShardReads, cost_of, with_shards};
-use crate::group_commit::queues::{GroupQueues, Locking, Pending, QueueId, RanCall, Verdict};
+use crate::group_commit::queues::{
+    GroupQueues, Locking, Pending, QueueId, RanCall, Verdict, VerdictSender,
+};
 use crate::limits::{LOG_WORK, OPERATION_ROUND_TRIPS, PREPARE_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest};
 use crate::replica::Replica;
@@ -119,10 +121,28 @@ pub async fn submit(
     pending: Pending,
 ) -> Result<(Pending, Verdict), ErrorReply> {
     let (sender, verdict) = oneshot::channel();
-    if groups.queues.push(id, pending, sender) {
+    if pending.reservation.is_some() {
+        // The groups in the queue may be waiting for this transaction's reservation.
+        aspen_store::spawn(commit_alone(groups.clone(), id, pending, sender));
+    } else if groups.queues.push(id, pending, sender) {
         aspen_store::spawn(serve(groups.clone(), id));
     }
     verdict.await.map_err(|_| ErrorReply::OutcomeUnknown)
+}
+
+/// Makes one attempt to commit a transaction in a group of its own.
+async fn commit_alone(
+    groups: Arc<GroupCommit>,
+    id: QueueId,
+    pending: Pending,
+    sender: VerdictSender,
+) {
+    let Attempted { mut verdicts, .. } =
+        commit(&groups, id, vec![pending], Locking::Reserving).await;
+    if let Some(verdict) = verdicts.pop() {
+        // The request may have been canceled.
+        let _ = sender.send(verdict);
+    }
 }
 
 /// Starts each group when the previous one is decided, or is taking too long.
@@ -201,8 +221,9 @@ async fn commit(
     let guard = runner.attempts.begin(txn).await;
     let started = Instant::now();
     // A retry queues behind the groups that are already running, unless it keeps conflicting.
-    let priority = match members[0].priority {
-        Some(priority) if members[0].conflicts > 2 => priority,
+    let priority = match (members[0].reservation, members[0].priority) {
+        (Some(reservation), _) => reservation.holder_priority(),
+        (None, Some(priority)) if members[0].conflicts > 2 => priority,
         _ => txn.started,
     };
     let mut attempt = Attempt {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use aspen_core::cross_shard::{CoordinatorReply, CrossShardCall, Member, Run};
 use aspen_core::function::Contention;
-use aspen_core::ids::{LayoutId, Owner, ShardId, Timestamp};
+use aspen_core::ids::{LayoutId, Owner, ShardId, Timestamp, TxnId};
 use aspen_core::limits::{GROUP_BYTES_MAX, GROUP_MEMBERS_MAX};
 use aspen_core::sync::Mutex;
 use aspen_protocol::ErrorReply;
@@ -81,6 +81,8 @@ pub struct Pending {
     pub conflicts: u32,
     /// The priority of the first reservation under which it conflicted.
     pub priority: Option<Timestamp>,
+    /// The reservation that its client holds. Such a transaction does not join a queue.
+    pub reservation: Option<TxnId>,
     /// True if its last decision was refused. Its next group has only members that were checked by
     /// a decision, so that a stream of duplicates cannot starve it.
     pub was_aborted: bool,
@@ -102,6 +104,7 @@ impl GroupQueues {
             ran,
             conflicts: 0,
             priority: None,
+            reservation: None,
             was_aborted: false,
             uncharged: Duration::ZERO,
             discarded_fuel: 0,

@@ -32,6 +32,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use crate::access::{Sender, budgets};
+use crate::cross_shard::is_live_reservation;
 use crate::functions::{
     Executor, FunctionRunner, ReadState, ShardReads, cost_of, report_of, resolve_local, with_shards,
 };
@@ -108,7 +109,9 @@ pub async fn transact_cross_shard(
         return Err(ErrorReply::Invalid { reason });
     }
 
-    let pending = groups.queues.arrive(Member::new(requester.clone(), split), None);
+    let mut pending = groups.queues.arrive(Member::new(requester.clone(), split), None);
+    pending.reservation =
+        transact.reservation.filter(|txn| is_live_reservation(&groups.runner.node, &replica, *txn));
     let Ended { outcome, .. } = batch.commit(pending).await?;
     batch.conclude(requester, outcome).await
 }

@@ -21,6 +21,7 @@ use crate::live::LiveQueries;
 use crate::monitoring::{RequestRecorder, Waits};
 use crate::reads::WatchLag;
 use crate::replication::{LocalNode, start_verification, synced_leader, verification};
+use crate::reservations::{release_keys, reserve_keys};
 use crate::{access, functions, jobs, monitoring, placement, reads, reshard, timers, writes};
 
 /// The state of every feature. A handler receives only the parts that it uses.
@@ -119,6 +120,8 @@ async fn dispatch_one(
             reads::close_view(node, attempts, it.view);
             reply(())
         }
+        ReserveKeys(it, reply) => reply(Box::pin(reserve_keys(node, sender, it)).await?),
+        ReleaseKeys(it, reply) => reply(Box::pin(release_keys(node, sender, it)).await?),
         Watermark(it, reply) => reply(reads::watermark(node, it).await?),
         Time(it, reply) => reply(synced_leader(node, it.shard).await?.now()),
         Changes(it, reply) => {

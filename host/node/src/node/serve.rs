@@ -570,10 +570,11 @@ fn has_session(request: &Request) -> bool {
 
 /// Returns true if a request may append entries to its target shard.
 fn appends_entries(request: &Request) -> bool {
-    use Request::{OpenHistorical, QueryHistorical, Watermark};
+    use Request::{OpenHistorical, QueryHistorical, ReserveKeys, Watermark};
     // A historical read may append an entry to advance the shard's time past the read's timestamp.
     has_session(request)
         || matches!(request, OpenHistorical { .. } | QueryHistorical { .. } | Watermark { .. })
+        || matches!(request, ReserveKeys { .. })
 }
 
 /// Returns the shard whose apply worker a request is about to need. Returns `None` for function

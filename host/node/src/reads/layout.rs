@@ -76,10 +76,12 @@ pub async fn await_switch(
 }
 
 /// Returns true for a read that may continue under an earlier layout: one of an open view, of
-/// the change log from a given position, of the progress of a reshard, or of a replica's hash.
+/// the change log from a given position, of the progress of a reshard, or of a replica's hash. A
+/// reservation can also be released under any layout.
 pub fn outlives_layout(request: &Request) -> bool {
     match request {
         Request::Resharding { .. } | Request::Verify { .. } | Request::Verified { .. } => true,
+        Request::ReleaseKeys { .. } => true,
         Request::OpenHistorical { .. } => is_injected(Bug::HistoryWhenSealed),
         Request::Scan(scan) => scan.view.is_some(),
         Request::Changes(changes) => changes.from != ChangesFrom::Now,

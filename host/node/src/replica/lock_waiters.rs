@@ -60,11 +60,12 @@ impl LockWaiters {
 
     /// Returns until when an attempt of `owner` waits for a request that is older than `priority`.
     /// That request is about to retry, or needs several locks that are never free together. It
-    /// gets `limit` for each retry, and delays only the owner that has blocked it.
+    /// gets `limit` for each retry, and delays only the owner that has blocked it. Without an
+    /// `owner`, the attempt waits for every such request.
     pub fn ahead_until(
         &self,
         priority: Timestamp,
-        owner: Owner,
+        owner: Option<Owner>,
         locks: &Locks,
         limit: Duration,
     ) -> Option<Instant> {
@@ -72,7 +73,7 @@ impl LockWaiters {
         let mut blocked = self.blocked.lock();
         let older = blocked.range_mut(..(priority, 0)).map(|(_, waiter)| waiter);
         let ahead = older
-            .filter(|it| it.owner.is_none_or(|it| it == owner))
+            .filter(|it| it.owner.is_none() || owner.is_none() || it.owner == owner)
             .filter(|it| locks.prepared(&it.by).is_none() || it.overtakes >= LOCK_OVERTAKES_MAX);
         ahead.map(|it| *it.deadline.get_or_insert(now + limit)).max().filter(|it| *it > now)
     }
@@ -88,7 +89,8 @@ mod tests {
     async fn waiter_has_one_deadline_per_retry_and_delays_only_its_blocker() {
         let waiters = LockWaiters::default();
         let locks = Locks::default();
-        let ahead = |owner, limit| waiters.ahead_until(Timestamp::new(3), owner, &locks, limit);
+        let ahead =
+            |owner, limit| waiters.ahead_until(Timestamp::new(3), Some(owner), &locks, limit);
         let hour = Duration::from_secs(3_600);
         let blocker = Owner::new(1);
         let by = TxnId { started: Timestamp::new(1), coordinator: ShardId::new(0), nonce: 1 };
@@ -100,5 +102,6 @@ mod tests {
         let deadline = ahead(blocker, hour).unwrap();
         assert_eq!(ahead(blocker, hour * 2), Some(deadline));
         assert_eq!(ahead(Owner::new(2), hour), None);
+        assert_eq!(waiters.ahead_until(Timestamp::new(3), None, &locks, hour), Some(deadline));
     }
 }

@@ -164,7 +164,7 @@ fn command() -> impl Strategy<Value = Command> {
     let otherwise = proptest::option::weighted(0.3, vec(operation(), 0..3));
     let parts = (vec(read(), 0..2), vec(operation(), 0..4), otherwise, any::<bool>());
     let transact = parts.prop_map(|(reads, then, otherwise, return_values)| {
-        Command::Transact(Transact { reads, then, otherwise, return_values })
+        Command::Transact(Transact { reads, then, otherwise, return_values, reservation: None })
     });
     let upload = (0..3u8).prop_map(|number| {
         let name = Name::new(format!("component-{}", number % 2)).unwrap();

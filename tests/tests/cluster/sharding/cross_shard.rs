@@ -78,7 +78,7 @@ async fn cluster_cross_shard_commits_everywhere_or_reports_every_conflict() {
         reads: vec![Read::key(to_key(&c), Expectation::Version(aspen_core::ids::Version::new(9)))],
         then: vec![],
         otherwise: Some(vec![set(&c), Operation::Get(to_key(&a)), set(&b)]),
-        return_values: false,
+        ..Transact::default()
     };
     let done = client.commit(either).await.unwrap();
     assert!(!done.succeeded);
