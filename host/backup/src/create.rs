@@ -226,6 +226,7 @@ async fn begin(
 ) -> Result<Manifest, BackupError> {
     Manifest::claim(files)?;
     let router = client.router();
+    let (last_revision, last_lease) = client.leases().last_issued().await?;
     // List leases twice, because a lease may be granted or expire while the timestamp is being
     // chosen.
     let mut leases: BTreeMap<ShardId, (Timestamp, BTreeMap<_, LeaseImage>)> = BTreeMap::new();
@@ -240,6 +241,8 @@ async fn begin(
         }
     }
     let mut manifest = Manifest::new(files, cluster, router.shards(), time);
+    manifest.last_revision = last_revision.get();
+    manifest.last_lease = last_lease.get();
     for (shard, (shard_time, of_shard)) in leases {
         // Unlike a historical read, a snapshot read does not wait for each shard to reach `time`.
         let time = if is_historical { time } else { shard_time };

@@ -39,6 +39,12 @@ pub struct Manifest {
     pub time: u64,
     /// The number of shards of the cluster.
     pub shards: u16,
+    /// The highest revision of any shard at about the backup's timestamp.
+    #[serde(default)]
+    pub last_revision: u64,
+    /// The highest lease number of any shard then, including the leases that had ended.
+    #[serde(default)]
+    pub last_lease: u64,
     /// The public keys for which the backup is encrypted, in sorted order.
     pub recipients: Vec<String>,
     /// The content of each shard, keyed by shard number.
@@ -94,6 +100,8 @@ impl Manifest {
             cluster: format!("{cluster:032x}"),
             time: time.get(),
             shards,
+            last_revision: 0,
+            last_lease: 0,
             recipients: files.recipients(),
             content: BTreeMap::new(),
             metadata: Metadata::default(),

@@ -100,8 +100,8 @@ pub struct Read {
 ///
 /// The old cluster kept running after the backup, so clients may hold newer revisions and leases.
 /// Those revisions and leases must not be valid in the new cluster, so both counters are bumped, as
-/// with etcd's `--bump-revision`. The new values derive from the clock, so a second restore of the
-/// same backup also skips past the values used by the first restore.
+/// with etcd's `--bump-revision`. The new values also derive from the clock, so a second restore of
+/// the same backup skips past the values used by the first restore.
 #[derive(Clone, Copy, Debug)]
 pub struct Floors {
     pub revision: Revision,
@@ -124,11 +124,13 @@ impl Floors {
     pub fn of(restore_point: &RestorePoint) -> Floors {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let ms = (now as u64).max(restore_point.time.get()).saturating_sub(Self::EPOCH_MS);
-        let saved = restore_point.manifest.content.values().map(|shard| shard.revision).max();
-        let revision = saved.unwrap_or(0).saturating_add(Self::JUMP);
+        let manifest = &restore_point.manifest;
+        let saved = manifest.content.values().map(|shard| shard.revision);
+        let revision = saved.fold(manifest.last_revision, u64::max).saturating_add(Self::JUMP);
+        let lease = manifest.last_lease.saturating_add(Self::JUMP);
         Floors {
             revision: Revision::new(revision.max(ms.saturating_mul(Self::REVISIONS_PER_MS))),
-            lease: LeaseId::new(ms.saturating_mul(Self::LEASES_PER_MS).max(Self::JUMP)).number(),
+            lease: LeaseId::new(lease.max(ms.saturating_mul(Self::LEASES_PER_MS))).number(),
         }
     }
 }

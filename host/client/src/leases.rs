@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aspen_core::ids::{LeaseId, ShardId, Timestamp};
+use aspen_core::ids::{LeaseId, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::tag_hash;
 use aspen_core::state::LeaseImage;
@@ -145,6 +145,17 @@ impl Leases<'_> {
                 return Ok((page.time, all));
             }
         }
+    }
+
+    /// Returns the highest revision and the highest lease number of all shards, for a backup.
+    #[doc(hidden)]
+    pub async fn last_issued(self) -> Result<(Revision, LeaseId), Error> {
+        // No lease follows this ID, so the pages are empty.
+        let after = LeaseId::new(u64::MAX);
+        let pages = self.client.read_all_shards(|shard| request::Leases { shard, after }).await?;
+        let revision = pages.iter().map(|(_, page)| page.revision).max();
+        let lease = pages.iter().map(|(_, page)| page.last_lease).max();
+        Ok((revision.unwrap_or_default(), lease.unwrap_or_default()))
     }
 
     async fn lease_operation(self, operation: Operation) -> Result<OperationResult, Error> {

@@ -7,7 +7,7 @@ use aspen_core::key::KeyRange;
 use aspen_core::placement::{LayoutChange, ShardRouter};
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Header, Retention, State};
-use aspen_core::transaction::{Expiry, WriteOp};
+use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact, WriteOp};
 use aspen_core::view::{Record, View};
 
 const DONE: Outcome = Outcome::Resharded { is_done: true, catalog: CatalogVersion::new(2) };
@@ -178,4 +178,30 @@ fn replacement_group_reuses_no_session_and_joins_no_earlier_job() {
     assert_eq!(shard.entry(None, begin(router(2, 0), router(1, 1))), OVER);
     assert!(!shard.model.header().router.has(shard.id));
     assert_ne!(shard.entry(None, begin(router(1, 1), router(2, 3))), OVER);
+}
+
+/// Applies a step that adds shard 1, as `layout`, to a cluster with one shard.
+fn grow(shard: &mut Shard, layout: u32, step: ReshardStep) {
+    let to = ShardRouter::new(2).unwrap().with_layout(LayoutId::new(layout));
+    let change = LayoutChange { from: ShardRouter::default(), to };
+    let outcome = shard.entry_without_change_sets(Command::Reshard(change, step.into()));
+    assert!(matches!(outcome, Outcome::Resharded { .. }), "{outcome:?}");
+    shard.router = shard.model.header().router;
+}
+
+#[test]
+fn new_shard_numbers_its_leases_above_the_counter_that_it_receives() {
+    let mut shard = Shard::empty(1, 1);
+    grow(&mut shard, 2, ReshardStep::Begin { attempt: 1 });
+    // The second step arrives late.
+    for last in [7, 3] {
+        grow(&mut shard, 2, ReshardStep::SkipLeases { last: LeaseId::new(last) });
+    }
+    grow(&mut shard, 2, ReshardStep::Seal { attempt: 1 });
+    grow(&mut shard, 2, SWITCH);
+
+    let then = vec![Operation::Grant { ttl_ms: 1_000, anchor: None }];
+    let outcome = shard.entry(None, Command::Transact(Transact { then, ..Transact::default() }));
+    let Outcome::Committed { results, .. } = outcome else { panic!("{outcome:?}") };
+    assert_eq!(results, [OperationResult::Granted { lease: "1:8".parse().unwrap() }]);
 }

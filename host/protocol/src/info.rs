@@ -236,6 +236,10 @@ pub struct LeasePage {
     pub leases: Vec<LeaseImage>,
     /// True if more leases follow.
     pub more: bool,
+    /// The shard's revision.
+    pub revision: Revision,
+    /// The highest lease number that the shard has used. That lease may have ended.
+    pub last_lease: LeaseId,
 }
 
 /// A part of a component.

@@ -502,3 +502,30 @@ async fn continuous_backup_restores_both_sides_of_the_switches_that_it_missed() 
     }
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn lease_id_is_not_granted_again_after_a_shrink_a_restore_and_a_growth() {
+    let old = Cluster::with_shards(1, 2, Timing::default()).await;
+    let client = old.client().await;
+    let mut keys = (0..).map(|number: u32| number.to_string());
+    let key = keys.find(|key| client.router().shard(key.as_bytes()).get() == 1).unwrap();
+    let held = client.leases().grant(&key, HOUR).await.unwrap();
+    client.put_expiring(&key, "1", held.into()).await.unwrap();
+    let ended = client.leases().grant(&key, HOUR).await.unwrap();
+    client.leases().revoke(ended).await.unwrap();
+    reshard(&old, 1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let files = Files::new(directory.path(), Keys::default());
+    let manifest = aspen_backup::create(&old.client().await, &files, None, drop).await.unwrap();
+    assert_eq!(manifest.last_lease, ended.id.number().get(), "shard 0 has the counter");
+    old.stop().await;
+
+    let (new, client) = start(1).await;
+    let node = new.servers[new.leader().await].as_ref().unwrap().node();
+    Restorable::find(&files, None).unwrap().restore(node, true, drop).await.unwrap();
+    reshard(&new, 2).await;
+    let granted = client.leases().grant(&key, HOUR).await.unwrap();
+    assert!(granted.id > ended.id, "{granted:?}");
+    assert_eq!(client.leases().revoke(held).await.unwrap(), 1);
+    new.stop().await;
+}

@@ -12,8 +12,9 @@
 //! All shards switch at one revision R and one time T, above any that a shard has used. Guarantees
 //! that at most one shard serves a key, that no revision or time decreases, and that a repeated or
 //! late step has no effect. Only the system group ends a pause: a shard unseals for a later attempt
-//! or a cancellation, and never by a timer. Out of scope: imports (`import.rs`), and driving the
-//! steps (`aspen-node`). See `docs/design/resharding.md`.
+//! or a cancellation, and never by a timer. A shard that joins the layout repeats no lease ID of
+//! an earlier shard with its number, even if it is a new Raft group. Out of scope: imports
+//! (`import.rs`), and driving the steps (`aspen-node`). See `docs/design/resharding.md`.
 
 use crate::apply::context::Context;
 use crate::apply::{import, install, quotas};
@@ -70,6 +71,10 @@ pub fn run<S: State>(
             let through = if is_injected(Bug::SentSkipsWrites) { header.revision } else { through };
             state.resident_mut().change_log.advance_hold(through);
             page.iter().try_for_each(|page| advance(state, page))?;
+        }
+        ReshardStep::SkipLeases { .. } if is_injected(Bug::ReuseLeaseIds) => {}
+        ReshardStep::SkipLeases { last } if is_open => {
+            state.set_header(Header { last_lease: header.last_lease.max(last), ..header });
         }
         ReshardStep::Count if is_open => {
             let is_done = quotas::count_next_layout(state)?;

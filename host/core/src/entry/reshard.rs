@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Revision, ShardId, Timestamp};
+use crate::ids::{LeaseId, Revision, ShardId, Timestamp};
 use crate::key::Key;
 use crate::state::LeaseImage;
 use crate::view::Record;
@@ -36,6 +36,8 @@ pub enum ReshardStep {
     Cancel,
     /// Deletes some hidden records.
     Sweep,
+    /// Makes a shard number its leases above `last`, which another shard may have issued.
+    SkipLeases { last: LeaseId },
 }
 
 /// Records for a target.

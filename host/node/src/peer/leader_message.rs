@@ -113,6 +113,8 @@ pub enum ReshardRequest {
     /// Install the final version of the catalog, and send everything that the targets lack, while
     /// sealed by this attempt.
     Vote { attempt: u32, catalog: CatalogVersion },
+    /// Send the lease counter to the shards that join the layout. Sent to shard 0.
+    SendLeaseCounter,
 }
 
 /// The result of a [`ReshardRequest`].

@@ -24,7 +24,8 @@ pub async fn leases(
         let leases = left.by_ref().take(SCAN_ENTRIES_MAX).copied().collect();
         let time = time.max(header.clock);
         let more = left.next().is_some();
-        Ok(LeasePage { time, leases, more })
+        let Header { revision, last_lease, .. } = header;
+        Ok(LeasePage { time, leases, more, revision, last_lease })
     };
     replica.reader.inspect(inspect).await.map_err(failed)
 }

@@ -29,6 +29,7 @@ use crate::limits::{
 use crate::peer::{LeaderReply, LeaderRequest, ReshardError, ReshardReply, ReshardRequest};
 use crate::placement::{responsive, update_map};
 use crate::replication::{LocalNode, send_to_leader};
+use crate::reshard::source::LEASE_COUNTER_SHARD;
 use crate::reshard::step::{Applied, propose, unresponsive};
 
 /// One attempt to advance a job.
@@ -128,6 +129,8 @@ impl Driver<'_> {
             sleep(RESHARD_RETRY.max(pause_max * 2 * history.pauses.min(1))).await;
         }
         let catalog = latest_catalog(&begun?);
+        // This precedes the copy, because a new shard numbers the TTLs that it imports.
+        self.ask(LEASE_COUNTER_SHARD, ReshardRequest::SendLeaseCounter).await?;
         self.copy().await?;
         let prepare = |shard| self.ask(shard, ReshardRequest::Prepare { catalog });
         try_join_all(self.change.shards().map(prepare)).await?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::entry::{ReshardStep, SentPage};
-use aspen_core::ids::{CatalogVersion, Revision};
+use aspen_core::ids::{CatalogVersion, Revision, ShardId};
 use aspen_core::key::Key;
 use aspen_core::placement::LayoutChange;
 use aspen_core::reshard_export::{self, Export};
@@ -30,6 +30,10 @@ use crate::peer::{ReshardError, ReshardReply, ReshardRequest};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, synced_leader};
 use crate::reshard::step::{propose, unresponsive};
+
+/// The shard whose lease counter covers the shards outside the layout. Every layout has it, so it
+/// outlasts their Raft groups, and a restore raises its counter above those of the old cluster.
+pub(super) const LEASE_COUNTER_SHARD: ShardId = ShardId::new(0);
 
 /// One request of the driver.
 struct Source<'a> {
@@ -54,6 +58,9 @@ pub async fn serve(
         ReshardRequest::Copy { scans } => source.copy(scans).await,
         ReshardRequest::Prepare { catalog } => source.prepare(catalog).await,
         ReshardRequest::Vote { attempt, catalog } => source.vote(attempt, catalog).await,
+        ReshardRequest::SendLeaseCounter => {
+            source.send_lease_counter(change.new_shards()).await.map(|()| ReshardReply::Prepared)
+        }
     };
     // Slowing the clients does not help a job that is blocked.
     reply.inspect_err(|_| replica.reshard_throttle.lift())
@@ -240,6 +247,20 @@ impl Source<'_> {
         }
     }
 
+    /// Makes `targets` number their leases above those that this shard has issued or skipped.
+    async fn send_lease_counter(
+        &self,
+        targets: impl Iterator<Item = ShardId>,
+    ) -> Result<(), ReshardError> {
+        let Self { node, change, .. } = *self;
+        let last = self.header()?.last_lease;
+        let mut sent = vec![];
+        for target in targets {
+            sent.push(propose(node, change, target, ReshardStep::SkipLeases { last }));
+        }
+        try_join_all(sent).await.map(drop)
+    }
+
     /// Sends the state that is not in the change log. Returns true if this shard has counted its
     /// quotas under the next layout.
     async fn send_settings(&self, attempt: u32) -> Result<bool, ReshardError> {
@@ -294,7 +315,11 @@ impl Source<'_> {
             }
             Ok(())
         };
-        let ((), is_counted) = futures::try_join!(changes, self.send_settings(attempt))?;
+        // The counter of a shard that leaves is final now. It would be lost with the Raft group.
+        let keeper = (!self.change.to.has(self.replica.id)).then_some(LEASE_COUNTER_SHARD);
+        let counter = self.send_lease_counter(keeper.into_iter());
+        let ((), (), is_counted) =
+            futures::try_join!(changes, counter, self.send_settings(attempt))?;
         self.replica.reshard_throttle.lift();
         if !is_counted || !reshard.is_scanned {
             return Err(ReshardError::Outdated);
