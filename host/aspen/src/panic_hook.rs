@@ -4,6 +4,7 @@
 //! exit is equivalent to a crash, so no acknowledged write is lost. Out of scope: embedded stores,
 //! which close instead.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic::{set_hook, take_hook};
 use std::process::exit;
 use std::thread;
@@ -22,7 +23,13 @@ pub fn exit_on_panic(flush_log: impl Fn() + Send + Sync + 'static) {
     let print = take_hook();
     set_hook(Box::new(move |panic| {
         if is_contained() {
-            return tracing::warn!("a library {panic}");
+            // The code that catches the panic gets only its message.
+            tracing::warn!("a step {panic}");
+            let backtrace = Backtrace::capture();
+            if backtrace.status() == BacktraceStatus::Captured {
+                tracing::warn!("{backtrace}");
+            }
+            return;
         }
         let _ = thread::Builder::new().spawn(|| {
             thread::sleep(REPORT_TIMEOUT);

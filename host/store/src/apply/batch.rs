@@ -1,7 +1,7 @@
 //! Applying entries in batches.
 //!
 //! Guarantees that a batch becomes visible atomically before it is acknowledged, and that a verify
-//! entry hashes the state immediately after that entry.
+//! entry hashes the state immediately after that entry. A fault or a panic names its log entry.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -11,6 +11,7 @@ use aspen_core::apply::AppliedEntry;
 use aspen_core::entry::{Command, Entry};
 use aspen_core::function::CallReport;
 use aspen_core::ids::LogIndex;
+use aspen_core::panic::catch;
 use aspen_core::state::State;
 use aspen_core::two_phase::{CommitReply, Decide, Decision, Requester};
 use aspen_core::view::HostError;
@@ -30,10 +31,28 @@ impl ApplyWorker {
     pub(super) fn apply(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let mut entries = entries.into_iter();
         while entries.len() > 0 {
-            let applied = self.apply_batch(&mut entries);
-            applied.map_err(|(log_id, fault)| self.stopped(log_id, &fault))?;
+            let mut last = None;
+            match catch(|| self.apply_batch(&mut entries, &mut last)) {
+                Ok(applied) => applied.map_err(|fault| self.stopped(last, &fault))?,
+                Err(message) => self.panicked(last, &message),
+            }
         }
         Ok(())
+    }
+
+    /// Continues a panic with the position of its entry. The entry is committed, so the panic is
+    /// likely to recur on every replica and at every start.
+    #[expect(clippy::panic, reason = "a bug must still end a server, and close an embedded store")]
+    fn panicked(&self, log_id: Option<LogId>, message: &str) -> ! {
+        let shard = self.shared.owner.shard;
+        let index = log_id.map_or(0, |log_id| log_id.index);
+        let error = io::Error::other(format!(
+            "entry {index} of {shard} cannot be applied: {message}; if this recurs, keep the data \
+             directories and follow the runbook \"A log entry cannot be applied\" \
+             (docs/operations/runbooks/failing-entry.md)"
+        ));
+        self.shared.fail(&error);
+        panic!("{error}")
     }
 
     /// Converts a fault into an error for Raft.
@@ -45,29 +64,28 @@ impl ApplyWorker {
         to_io_error(&format!("{shard} entry {at}, state {path}: "), fault)
     }
 
-    /// Applies the next entries as one batch.
+    /// Applies the next entries as one batch. Keeps `last` at the entry that it is applying.
     fn apply_batch(
         &mut self,
         entries: &mut impl Iterator<Item = EntryResponder<TypeConfig>>,
-    ) -> Result<(), (Option<LogId>, HostError)> {
+        last: &mut Option<LogId>,
+    ) -> Result<(), HostError> {
         self.state.begin();
         let locks = self.shared.live.lock().locks.clone();
         let mut replies = vec![];
-        let mut last = None;
         let mut count = 0;
         while count < APPLY_BATCH_ENTRIES_MAX
             && let Some((entry, responder)) = entries.next()
         {
-            last = Some(entry.log_id);
+            *last = Some(entry.log_id);
             count += weight(&entry);
-            let (outcomes, verify) =
-                self.apply_one(entry, responder.is_some()).map_err(|fault| (last, fault))?;
+            let (outcomes, verify) = self.apply_one(entry, responder.is_some())?;
             replies.extend(responder.map(|responder| (responder, outcomes)));
             if let Some(index) = verify {
-                self.verify(index).map_err(|fault| (last, fault))?;
+                self.verify(index)?;
             }
         }
-        self.state.commit().map_err(|fault| (last, fault))?;
+        self.state.commit()?;
         self.shared.changed.notify_one();
         if !self.state.resident().locks.is_as_in(&locks) {
             self.shared.locks_changed.notify_waiters();

@@ -11,6 +11,7 @@ mod flush;
 mod fuzz_snapshot;
 mod journal;
 mod log;
+mod panics;
 mod pinned;
 mod raft;
 mod recovery;
