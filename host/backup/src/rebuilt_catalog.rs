@@ -2,14 +2,14 @@
 //!
 //! Every shard has installed the aliases, quotas, settings and descriptors, so the most recent copy
 //! replaces the records of shard 0. Only shard 0 has the jobs. A job continues unless its tables
-//! have changed since its record was written. A table whose job is lost gets one that cleans it up.
+//! have changed since its record was written, or it was copying rows. A table whose job is lost
+//! gets one that cleans it up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_client::tables::{Descriptor, TableState};
-use aspen_core::ids::{Caller, CatalogVersion, Owner, ShardId, Timestamp};
-use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::placement::{TABLE_PREFIX, descriptor_key, table_name};
+use aspen_core::ids::{Caller, CatalogVersion, Owner, Timestamp};
+use aspen_core::key::{Key, Value};
 use aspen_core::state::{
     Catalog, CatalogItem, Header, Job, JobFailure, JobPhase, JobSpec, JobTask, Resident,
 };
@@ -27,12 +27,12 @@ pub struct RebuiltCatalog {
 }
 
 impl RebuiltCatalog {
-    /// Reads the copy that a shard has installed.
+    /// Reads the copy that a shard has installed. `tables` has the latest descriptors.
     pub fn read(
         view: &dyn View,
         resident: &Resident,
         header: &Header,
-        shard: ShardId,
+        tables: BTreeMap<String, Descriptor>,
     ) -> Result<Self, HostError> {
         let retention = resident.change_log.status().retention;
         let mut items =
@@ -43,36 +43,20 @@ impl RebuiltCatalog {
         for quota in resident.quotas.iter() {
             items.push(CatalogItem::Quota(quota.prefix.clone(), quota.limit));
         }
-        Ok(Self {
-            version: header.catalog,
-            time: header.clock,
-            items,
-            tables: installed_tables(view, shard)?,
-            jobs: vec![],
-        })
+        Ok(Self { version: header.catalog, time: header.clock, items, tables, jobs: vec![] })
     }
 
-    /// Takes over what the surviving state of shard 0 knows about jobs.
-    pub fn add_jobs(&mut self, view: &dyn View) -> Result<(), HostError> {
-        let outdated = installed_tables(view, Catalog::SHARD)?;
-        for job in Job::all(view)? {
-            self.add_job(job, &outdated);
-        }
-        Ok(())
-    }
-
-    /// Adds a job, whose record belongs to the descriptors `outdated`.
-    fn add_job(&mut self, mut job: Job, outdated: &BTreeMap<String, Descriptor>) {
+    /// Adds a job of the surviving state of shard 0, which has the descriptors `outdated`.
+    pub fn add_job(&mut self, mut job: Job, outdated: &BTreeMap<String, Descriptor>) {
         // If it continued, the job could undo a finished migration or drop a recreated table.
         let has_changed = |name: &String| self.tables.get(name) != outdated.get(name);
         if job.is_running() && job.spec.tables.iter().any(has_changed) {
-            let reason = "quorum-loss recovery lost the job's progress, so rows on s0 may have an \
-                          older schema; run `aspen table check` on its tables";
+            let reason = "quorum-loss recovery lost the job's progress; repeat its command";
             job.failure = Some(JobFailure::Rejected(reason.into()));
             job.phase = JobPhase::Finished;
             job.pending = None;
         }
-        self.jobs.push(job);
+        self.jobs.push(interrupted(job));
     }
 
     /// Returns the records of the jobs and the catalog, in key order. They all follow the other
@@ -111,33 +95,14 @@ impl RebuiltCatalog {
     }
 }
 
-/// Finds a shard's valid descriptors with a skip scan, which reads two keys for each table.
-fn installed_tables(
-    view: &dyn View,
-    shard: ShardId,
-) -> Result<BTreeMap<String, Descriptor>, HostError> {
-    let mut tables = BTreeMap::new();
-    let mut rest = KeyRange::prefix(TABLE_PREFIX);
-    while !rest.is_empty() {
-        let mut first = None;
-        view.scan(&rest, false, &mut |key, _| {
-            first = Some(key.to_vec());
-            false
-        })?;
-        let Some(first) = first else { break };
-        rest.start = [&first[..], &[0]].concat().into();
-        let Some(name) = table_name(&first) else { continue };
-        // A zero is the byte after a slash.
-        rest.start = format!("{TABLE_PREFIX}{name}0").into();
-
-        if let Ok(key) = descriptor_key(name, shard)
-            && let Some(record) = view.get(&key)?
-            && let Ok(table) = Descriptor::decode(name, record.value.as_bytes())
-        {
-            tables.insert(name.to_string(), table);
-        }
+/// Returns a job as it continues if the shards are recovered to different times. One that was
+/// copying rows is undone, because a lagging shard lacks rows that the job counts as copied.
+pub fn interrupted(mut job: Job) -> Job {
+    if job.is_undecided() && job.phase != JobPhase::Planning {
+        let reason = "quorum-loss recovery discarded the copied rows; deploy again";
+        job.failure = Some(JobFailure::Rejected(reason.into()));
     }
-    Ok(tables)
+    job
 }
 
 #[cfg(test)]
@@ -175,5 +140,15 @@ mod tests {
     fn outdated_job_does_not_drop_a_table_that_was_created_again() {
         assert!(drop_continues(table(2, TableState::Dropping)));
         assert!(!drop_continues(table(4, TableState::Ready)));
+    }
+
+    #[test]
+    fn job_that_was_copying_rows_is_undone() {
+        let spec = JobSpec { task: JobTask::DropTable, tables: vec!["t".into()] };
+        let job = Job::new(1, spec, Owner::ADMIN, Caller::LOCAL, Timestamp::default());
+        let phases =
+            [JobPhase::Planning, JobPhase::Copying, JobPhase::Draining, JobPhase::Switching];
+        let states = phases.map(|phase| interrupted(Job { phase, ..job.clone() }).state());
+        assert_eq!(states, ["planning", "undoing", "undoing", "switching"]);
     }
 }

@@ -1,11 +1,11 @@
 //! Saves the state rebuilt by quorum-loss recovery in the format of an ordinary backup.
 
-use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use aspen_client::Item;
-use aspen_core::ids::{CatalogVersion, LeaseId, Revision};
-use aspen_core::key::{Key, KeyRange, Kind};
-use aspen_core::state::{Catalog, HeldComponents, Resident};
+use aspen_core::ids::{CatalogVersion, LeaseId};
+use aspen_core::key::{Key, Kind, Value};
+use aspen_core::state::{Catalog, HeldComponents, Job, Resident};
 use aspen_core::view::{HostError, Record, View};
 use aspen_node::{Recovered, RecoveredShard};
 use snafu::ResultExt;
@@ -15,79 +15,102 @@ use super::error::*;
 use super::files::Files;
 use super::manifest::{Manifest, ShardContent, Totals};
 use super::metadata::{self, Metadata, component_file};
-use super::rebuilt_catalog::RebuiltCatalog;
+use super::rebuilt_catalog::{RebuiltCatalog, interrupted};
 
-/// Saves a recovered cluster in a directory that [`Manifest::claim`] has prepared. A shard with no
-/// surviving replica is saved as empty. Each restore of the backup reports `differences`.
+/// The records of the catalog and of the jobs.
+enum CatalogRecords {
+    /// Those of shard 0, with these values replaced.
+    Original(BTreeMap<Key, Value>),
+    /// These instead, because shard 0 is lost or outdated.
+    Rebuilt(BTreeMap<Key, Value>),
+}
+
+/// Saves a recovered cluster in a directory that [`Manifest::claim`] has prepared. A shard whose
+/// keys are missing has those that were found. Each restore of the backup reports `differences`.
 pub fn save_recovered(
     recovered: &mut Recovered,
     differences: Vec<String>,
     files: &Files,
     progress: impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
-    let time = recovered.shards.iter().map(|shard| shard.time).max().unwrap_or_default();
-    let mut manifest = Manifest::new(files, recovered.cluster, recovered.router.shards(), time);
+    let router = recovered.router;
+    let time = recovered.time();
+    let revision = recovered.last_revision;
+    let mut manifest = Manifest::new(files, recovered.cluster, router.shards(), time);
+    manifest.last_revision = revision.get();
+    manifest.last_lease = recovered.last_lease.get();
     let policy = recovered.policy.clone().unwrap_or_default();
     let mut listed = Metadata { policy, differences, ..Metadata::default() };
-    let mut rebuilt = save_catalog(recovered, files, &mut listed)?;
+    let catalog = save_catalog(recovered, files, &mut listed)?;
 
-    for shard in recovered.missing() {
-        let mut copy = ShardCopy::new(files, shard.get());
-        if let Some(catalog) = rebuilt.take_if(|_| shard == Catalog::SHARD) {
-            add_catalog(&mut copy, catalog, Revision::default().next())?;
+    let reading = IoSnafu { what: "read the state in", path: files.directory() };
+    let mut copies: Vec<_> = router.all().map(|shard| ShardCopy::new(files, shard.get())).collect();
+    let mut records = recovered.records().context(reading)?;
+    while let Some(mut item) = records.next_item().context(reading)? {
+        if matches!(item.key.internal_parts(), Some((Kind::Job | Kind::Catalog, _))) {
+            let CatalogRecords::Original(replaced) = &catalog else { continue };
+            if let Some(value) = replaced.get(&item.key) {
+                item.record.value = value.clone();
+            }
         }
-        manifest.content.insert(shard.get(), copy.finish(Revision::default())?);
+        let shard = router.shard(item.key.as_bytes());
+        let bytes = copies[usize::from(shard.get())].add(&item)?;
+        progress(Totals { keys: 1, bytes });
     }
-    for recovered in &mut recovered.shards {
-        let shard = recovered.shard;
-        let revision = recovered.state.header().revision;
-        let catalog = rebuilt.take_if(|_| shard == Catalog::SHARD);
-        let content = read(recovered, files, |view, resident| {
-            let leases = Some(save_leases(files, shard.get(), resident.leases.visible(), time)?);
-            let mut range = KeyRange::backed_up();
-            if catalog.is_some() {
-                range.end = Some(KeyRange::internal(Kind::Job, &[]).start);
-            }
-            let mut copy = save_records(view, &range, files, shard.get(), &progress)?;
-            if let Some(catalog) = catalog {
-                add_catalog(&mut copy, catalog, revision.next())?;
-            }
-            Ok(ShardContent { leases, ..copy.finish(revision)? })
-        });
-        manifest.content.insert(shard.get(), content?);
+    // These keys follow all others.
+    if let CatalogRecords::Rebuilt(rebuilt) = catalog {
+        for (key, value) in rebuilt {
+            let record = Record::written(None, value, revision.next(), LeaseId::NONE);
+            copies[usize::from(Catalog::SHARD.get())].add(&Item { key, record })?;
+        }
+    }
+
+    let mut leases = records.into_leases();
+    for (shard, copy) in router.all().zip(copies) {
+        let own = leases.remove(&shard).unwrap_or_default();
+        let leases = Some(save_leases(files, shard.get(), own.values(), time)?);
+        manifest.content.insert(shard.get(), ShardContent { leases, ..copy.finish(revision)? });
     }
     manifest.metadata = metadata::encrypt(files, listed, "metadata.json".into())?;
     manifest.complete(files)?;
     Ok(manifest)
 }
 
-/// Saves the components of the latest catalog. Returns that catalog, unless shard 0 has it.
+/// Saves the components of the latest catalog, and returns its records.
 fn save_catalog(
     recovered: &mut Recovered,
     files: &Files,
     listed: &mut Metadata,
-) -> Result<Option<RebuiltCatalog>, BackupError> {
-    let newest = recovered.shards.iter_mut().max_by_key(|recovered| {
-        (recovered.state.header().installed_catalog(recovered.shard), Reverse(recovered.shard))
-    });
-    let Some(newest) = newest else { return Ok(None) };
-    let shard = newest.shard;
+) -> Result<CatalogRecords, BackupError> {
+    let is_consistent = recovered.is_consistent();
+    let Some(newest) = recovered.shards.iter_mut().max_by_key(|shard| shard.catalog_rank()) else {
+        return Ok(CatalogRecords::Rebuilt(BTreeMap::new()));
+    };
     let header = newest.state.header();
     read(newest, files, |view, _| save_components(view, files, listed))?;
-    if shard == Catalog::SHARD || header.installed_catalog(shard) == CatalogVersion::EMPTY {
-        return Ok(None);
+    if newest.shard == Catalog::SHARD {
+        let mut jobs = vec![];
+        if !is_consistent {
+            jobs = read(newest, files, |view, _| Job::all(view).map_err(unreadable(files)))?;
+        }
+        let replaced = jobs.into_iter().map(|job| interrupted(job).to_record());
+        return Ok(CatalogRecords::Original(replaced.collect()));
+    }
+    if header.installed_catalog(newest.shard) == CatalogVersion::EMPTY {
+        return Ok(CatalogRecords::Rebuilt(BTreeMap::new()));
     }
 
+    let tables = recovered.tables.clone();
     let mut catalog = read(newest, files, |view, resident| {
-        RebuiltCatalog::read(view, resident, &header, shard).map_err(unreadable(files))
+        RebuiltCatalog::read(view, resident, &header, tables).map_err(unreadable(files))
     })?;
     if let Some(first) = recovered.shards.iter_mut().find(|first| first.shard == Catalog::SHARD) {
-        read(first, files, |view, _| {
-            catalog.add_jobs(view).map_err(unreadable(files))?;
-            save_components(view, files, listed)
-        })?;
+        read(first, files, |view, _| save_components(view, files, listed))?;
+        for job in read(first, files, |view, _| Job::all(view).map_err(unreadable(files)))? {
+            catalog.add_job(job, &first.tables);
+        }
     }
-    Ok(Some(catalog))
+    Ok(CatalogRecords::Rebuilt(catalog.into_records()))
 }
 
 /// Saves the components that a shard has installed.
@@ -113,17 +136,6 @@ fn save_components(
     Ok(())
 }
 
-fn add_catalog(
-    copy: &mut ShardCopy,
-    catalog: RebuiltCatalog,
-    revision: Revision,
-) -> Result<(), BackupError> {
-    for (key, value) in catalog.into_records() {
-        copy.add(&Item { key, record: Record::written(None, value, revision, LeaseId::NONE) })?;
-    }
-    Ok(())
-}
-
 fn read<T>(
     shard: &mut RecoveredShard,
     files: &Files,
@@ -133,28 +145,6 @@ fn read<T>(
         .state
         .read(read)
         .context(IoSnafu { what: "read the state in", path: files.directory() })?
-}
-
-fn save_records(
-    view: &dyn View,
-    range: &KeyRange,
-    files: &Files,
-    shard: u16,
-    progress: &impl Fn(Totals),
-) -> Result<ShardCopy, BackupError> {
-    let mut copy = ShardCopy::new(files, shard);
-    let mut saved = Ok(());
-    let mut save = |key: &[u8], record: Record| {
-        let key = Key::new(key).map_err(|error| HostError::new("reading a key", error));
-        let key = key.map_err(unreadable(files))?;
-        copy.add(&Item { key, record }).map(|bytes| progress(Totals { keys: 1, bytes }))
-    };
-    let scanned = view.scan(range, false, &mut |key, record| {
-        saved = save(key, record);
-        saved.is_ok()
-    });
-    saved.and(scanned.map_err(unreadable(files)))?;
-    Ok(copy)
 }
 
 fn unreadable(files: &Files) -> impl Fn(HostError) -> BackupError {

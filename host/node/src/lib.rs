@@ -86,7 +86,8 @@ pub use node::{Embedded, open, open_sharded};
 pub use node::{NodeHandler, ShardedRaftNode};
 pub use offline::examination::{ReplicaReport, examine_directory};
 pub use offline::recovery::{
-    InDoubtKind, InDoubtTransaction, LogEnd, Recovered, RecoveredShard, RecoverySource, recover,
+    InDoubtKind, InDoubtTransaction, LogEnd, Recovered, RecoveredRecords, RecoveredShard,
+    RecoverySource, Unapplied, recover,
 };
 pub use offline::replay::{ReplayError, ReplayReport, replay};
 #[doc(hidden)]

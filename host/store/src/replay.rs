@@ -3,7 +3,8 @@
 //! Guarantees that the entry is replayed against the same state as when it was first applied. The
 //! state is rebuilt in the caller's directory from the replica's snapshot, or from scratch if the
 //! log is complete. The replica's own files are not modified, and entries are applied by the same
-//! function as in the apply worker. Out of scope: entries that precede the snapshot.
+//! function as in the apply worker. A panic in an entry becomes an error. Out of scope: entries
+//! that precede the snapshot.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,13 +15,14 @@ use aspen_core::apply::{AppliedEntry, apply};
 use aspen_core::entry::Entry;
 use aspen_core::function::Functions;
 use aspen_core::ids::LayoutId;
+use aspen_core::panic::catch;
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::sync::Mutex;
-use aspen_core::view::View;
+use aspen_core::view::{HostError, View};
 
 use crate::apply::{StateConfig, apply_entry};
 use crate::buffer::{BufferedState, LiveState};
-use crate::error::{StoreError, chain};
+use crate::error::{StoreError, chain, state_error};
 use crate::limits::MEMTABLE_BYTES_MAX;
 use crate::recovery;
 use crate::snapshot::{self, Snapshots};
@@ -33,6 +35,7 @@ pub struct Replay {
     state: BufferedState,
     file: SqliteState,
     live: Arc<Mutex<LiveState>>,
+    generation: LayoutId,
 }
 
 impl Replay {
@@ -65,7 +68,7 @@ impl Replay {
         file.progress.begin_generation(generation);
         let live = Arc::new(Mutex::new(LiveState::new(&file, None, &Default::default())));
         let state = BufferedState::new(&mut file, live.clone())?;
-        Ok(Replay { state, file, live })
+        Ok(Replay { state, file, live, generation })
     }
 
     /// Returns the last applied entry.
@@ -74,29 +77,56 @@ impl Replay {
     }
 
     /// Applies the next Raft entry, calling `each` with the result of every Aspen entry in it.
+    ///
+    /// # Errors
+    /// Fails if the entry causes a host fault or a panic. The state is then half updated, and must
+    /// be dropped or [rolled back](Self::roll_back).
     pub fn apply(
         &mut self,
         functions: &dyn Functions,
         entry: RaftEntry,
         mut each: impl FnMut(Entry, AppliedEntry),
     ) -> io::Result<()> {
-        self.state.begin();
         let shard = self.file.owner.shard;
         let each = |_: &BufferedState, entry: &Entry, applied, _| each(entry.clone(), applied);
-        let applied = apply_entry(&mut self.state, functions, shard, entry, each);
-        applied.map_err(|fault| io::Error::other(chain(&fault)))?;
-        self.state.commit().map_err(|fault| io::Error::other(chain(&fault)))?;
-        if self.state.unwritten_bytes() >= MEMTABLE_BYTES_MAX {
-            self.flush()?;
+        self.in_batch(|state| apply_entry(state, functions, shard, entry, each))
+    }
+
+    /// Like [`Self::apply`], for an entry that the caller created rather than read from the log.
+    pub fn apply_own(&mut self, functions: &dyn Functions, entry: &Entry) -> io::Result<()> {
+        let shard = self.file.owner.shard;
+        self.in_batch(|state| apply(state, functions, shard, entry).map(drop))
+    }
+
+    fn in_batch(
+        &mut self,
+        work: impl FnOnce(&mut BufferedState) -> Result<(), HostError>,
+    ) -> io::Result<()> {
+        let state = &mut self.state;
+        let result = catch(|| {
+            state.begin();
+            work(&mut *state)?;
+            state.commit()
+        });
+        match result {
+            Ok(applied) => applied.map_err(|fault| io::Error::other(chain(&fault))),
+            Err(message) => Err(io::Error::other(format!("internal error: {message}"))),
         }
+    }
+
+    /// Returns to the state of the last flush.
+    pub fn roll_back(&mut self) -> Result<(), StoreError> {
+        let current = &self.file.file;
+        let opened = SqliteState::open(current, false);
+        let mut file = opened.map_err(state_error("opening", &current.path))?;
+        file.pins = self.file.pins.clone();
+        *self = Self::of(file, self.generation)?;
         Ok(())
     }
 
-    /// Applies an entry that the caller created, rather than one read from the log.
-    pub fn apply_own(&mut self, functions: &dyn Functions, entry: &Entry) -> io::Result<()> {
-        self.state.begin();
-        let applied = apply(&mut self.state, functions, self.file.owner.shard, entry);
-        applied.and_then(|_| self.state.commit()).map_err(|fault| io::Error::other(chain(&fault)))
+    /// Flushes if the applied entries use too much memory.
+    pub fn flush_if_full(&mut self) -> io::Result<()> {
+        if self.state.unwritten_bytes() >= MEMTABLE_BYTES_MAX { self.flush() } else { Ok(()) }
     }
 
     /// Moves the applied entries from memory to the file.
@@ -121,6 +151,12 @@ impl Replay {
 
     pub fn resident(&self) -> &Resident {
         self.state.resident()
+    }
+
+    /// Returns true if `node` is a voter as of the last applied entry.
+    pub fn has_voter(&self, node: u64) -> bool {
+        let configs = self.state.membership().membership().get_joint_config();
+        configs.iter().any(|voters| voters.contains(&node))
     }
 
     /// Returns true if `nodes` are a quorum of the voters as of the last applied entry.

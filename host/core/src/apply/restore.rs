@@ -58,9 +58,7 @@ pub fn restore<S: State>(
         (part.pauses_timers || !part.is_last) && TimerQueue::last_change(state)?.is_some();
     header.digest = digest.finish();
     state.set_header(header);
-    if part.is_last || part.records.iter().any(|(key, _)| is_internal(key.as_bytes())) {
-        Internal::set_restoring(state, !part.is_last)?;
-    }
+    Internal::set_restoring(state, !part.is_last)?;
     let resident = state.resident_mut();
     // The shard has no history of deletes or changes from before the restore.
     resident.tombstones.compact(header.revision);

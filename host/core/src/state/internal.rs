@@ -97,8 +97,8 @@ impl Internal {
         decode(record.value.as_bytes()).map_err(|error| HostError::new(READING, error))
     }
 
-    /// True while a restore is loading internal records. They must not change until the restore has
-    /// verified them, even if they are due.
+    /// True while a restore is loading the shard. Internal records must not change until the
+    /// restore has verified them, even if they are due.
     pub fn is_restoring(view: &(impl View + ?Sized)) -> Result<bool, HostError> {
         Ok(view.get(&restoring_key())?.is_some())
     }

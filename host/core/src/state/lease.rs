@@ -194,6 +194,11 @@ impl Leases {
         self.by_id.contains_key(&lease)
     }
 
+    /// Like [`Self::get`], but also returns a hidden lease, whose expiry time has no meaning.
+    pub fn get_stored(&self, lease: LeaseId) -> Option<&LeaseImage> {
+        self.by_id.get(&lease).map(|lease| &lease.image)
+    }
+
     /// Returns the leases, ordered by id.
     pub fn visible(&self) -> impl Iterator<Item = &LeaseImage> {
         self.after(LeaseId::NONE)

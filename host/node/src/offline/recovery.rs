@@ -5,47 +5,68 @@
 //! n2   s0 up to 88                s2 up to 7  s1 from n1, and s2 from n2: later writes may be lost
 //! ```
 //!
-//! Each shard is rebuilt from its most advanced log, by Raft's election rule (Ongaro, 2014, section
-//! 3.6.1). Then the cross-shard transactions that hold locks are committed or rolled back.
+//! Each shard is rebuilt from its most advanced log (`replica.rs`), and the cross-shard
+//! transactions that hold locks are committed or rolled back (`transactions.rs`). The replicas may
+//! have stopped at any step of a reshard or a schema change, so each key is then taken from the
+//! replica that owned it last (`owners.rs`, `reshards.rs`), and each row is brought to the latest
+//! schema (`tables.rs`). `records.rs` merges the result, and `report.rs` states what it lacks.
 //!
 //! Guarantees that the directories are only read, and that no node starts: nothing is proposed, no
 //! timer runs, and no time passes. The change log is not needed. Out of scope: the new cluster,
 //! which is restored from a backup of this state.
 
 mod source;
+mod tables;
+mod replica;
 mod transactions;
+mod owners;
+mod reshards;
+mod leases;
+mod records;
+mod report;
 
-use std::collections::BTreeSet;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
 use aspen_core::access::{ACCESS_KEY, Policy};
 use aspen_core::codec::decode;
-use aspen_core::entry::{Command, ReshardStep};
+use aspen_core::error_text::text_of;
 use aspen_core::function::Functions;
-use aspen_core::ids::{LayoutId, NodeId, ShardId, Timestamp};
+use aspen_core::ids::{LeaseId, NodeId, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
-use aspen_core::placement::{LayoutChange, PLACEMENT_KEY, Placement, ShardLayout, ShardRouter};
-use aspen_core::state::Header;
-use aspen_store::{Replay, ShardLog, StateConfig};
+use aspen_core::placement::{PLACEMENT_KEY, Placement, ReshardPhase, ShardLayout, ShardRouter};
+use aspen_store::Replay;
+use aspen_tables::descriptor::Descriptor;
 use serde::de::DeserializeOwned;
 use snafu::{ResultExt, ensure};
 
 use crate::access::budgets::BUDGETS_KEY;
-use crate::config::directory::shard_directory;
 use crate::error::{NodeError, RaftSnafu, SourcesSnafu};
-use source::for_each_entry;
+use owners::{Coverage, Owners};
 
+pub use records::RecoveredRecords;
+pub use replica::{RecoveredShard, Unapplied};
 pub use source::{LogEnd, RecoverySource};
 pub use transactions::{InDoubtKind, InDoubtTransaction};
 
-/// The recovered state of a cluster.
+/// The recovered state of a cluster. [`Self::records`] reads it, and [`Self::differences`]
+/// describes what it may lack.
 #[derive(Debug)]
 pub struct Recovered {
     pub cluster: u128,
+    /// The latest layout that a surviving replica has served.
     pub router: ShardRouter,
-    /// The shards that had a readable replica, in order.
+    /// The replicas that supply keys, latest layout first. A shard can occur under several layouts.
     pub shards: Vec<RecoveredShard>,
+    /// The latest descriptor of each table, including the dropped ones.
+    pub tables: BTreeMap<String, Descriptor>,
+    /// The highest revision and the highest lease number of any replica.
+    pub last_revision: Revision,
+    pub last_lease: LeaseId,
     /// The access policy; `None` if no replica of the system group could be read.
     pub policy: Option<Policy>,
     /// The time after which policy changes may be lost, if only a minority of the system group
@@ -54,40 +75,24 @@ pub struct Recovered {
     /// The cross-shard transactions whose outcome may differ from what was reported to their
     /// clients.
     pub doubts: Vec<InDoubtTransaction>,
+    /// The logs that have an entry which cannot be applied.
+    pub unapplied: Vec<Unapplied>,
     /// The replicas that could not be read, each with the reason.
     pub unreadable: Vec<(NodeId, ShardId, String)>,
-}
-
-/// The recovered state of one shard.
-pub struct RecoveredShard {
-    pub shard: ShardId,
-    /// The node whose replica was used.
-    pub node: NodeId,
-    /// The state's entry time. The state includes every write acknowledged before this time.
-    pub time: Timestamp,
-    /// True if the source directories include a quorum of the shard's voters, in which case no
-    /// acknowledged write is lost.
-    pub is_complete: bool,
-    pub state: Replay,
-    log: ShardLog,
-}
-
-impl std::fmt::Debug for RecoveredShard {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} from {} as of {}", self.shard, self.node, self.time)
-    }
-}
-
-impl Recovered {
-    /// Returns the shards for which no source has a readable replica.
-    pub fn missing(&self) -> Vec<ShardId> {
-        self.router.all().filter(|id| self.shards.iter().all(|it| it.shard != *id)).collect()
-    }
+    /// Identifies the members of `shards` by position.
+    owners: Owners,
+    /// What is recovered of each shard of `router`.
+    coverage: Vec<Coverage>,
+    /// The other replicas, if keys are missing. They may have some of those keys.
+    leftovers: Vec<RecoveredShard>,
+    /// The number of rows of each table and shard that exist only in an outdated schema.
+    lost_rows: BTreeMap<(String, ShardId), u64>,
 }
 
 /// Rebuilds every shard in the empty directory `scratch`, which needs space for one replica of each
-/// shard. Calls `progress` after each shard. Functions in the logs run on the calling thread, which
-/// needs a stack of [`aspen_store::APPLY_STACK_BYTES`].
+/// shard, and for a second one of each shard whose reshard is undone. Calls `progress` after each
+/// shard. Functions in the logs run on the calling thread, which needs a stack of
+/// [`aspen_store::APPLY_STACK_BYTES`].
 ///
 /// # Errors
 /// Returns [`NodeError::Sources`] unless the sources are distinct nodes of the same cluster.
@@ -97,84 +102,144 @@ pub async fn recover(
     functions: &dyn Functions,
     progress: impl Fn(ShardId),
 ) -> Result<Recovered, NodeError> {
-    let (cluster, router) = RecoverySource::cluster_of(sources)?;
-    let mut shards = vec![];
+    let (cluster, first) = RecoverySource::cluster_of(sources)?;
+    let mut replicas = vec![];
     let mut unreadable = vec![];
     let groups = sources.iter().map(RecoverySource::groups).max().unwrap_or_default();
     for shard in (0..groups).map(ShardId::new).chain([ShardId::SYSTEM]) {
-        let mut replicas: Vec<_> = sources.iter().map(|it| (it, it.log.shard(shard))).collect();
-        // The log of a group that was replaced may be longer than that of its successor.
-        let generation = replicas.iter().map(|(_, log)| log.generation()).max();
-        replicas.retain(|(_, log)| log.last().is_some() && Some(log.generation()) == generation);
-        replicas.sort_by_key(|(_, log)| std::cmp::Reverse(log.last()));
-        // If `acknowledged` is set, the replica is missing entries that it acknowledged.
-        let whole = replicas.iter().filter(|(_, log)| log.acknowledged().is_none());
-        let mut present: BTreeSet<u64> = whole.map(|(it, _)| it.identity.node.get()).collect();
-        for (source, log) in replicas {
-            let node = source.identity.node;
-            let dir = shard_directory(scratch, shard);
-            let dir = dir.with_extension(node.to_string());
-            match rebuild(source, shard, router, &dir, functions).await {
-                Ok(state) => {
-                    let time = state.header().clock;
-                    let is_complete = state.has_quorum(&present);
-                    shards.push(RecoveredShard { shard, node, time, is_complete, state, log });
-                    break;
-                }
-                Err(error) => {
-                    present.remove(&node.get());
-                    unreadable.push((node, shard, aspen_core::error_text::text_of(&error)));
-                }
-            }
-        }
+        let rebuilt = rebuild_best(sources, shard, first, scratch, functions, &mut unreadable);
+        replicas.extend(rebuilt.await);
         progress(shard);
     }
-    let mut system = shards.pop_if(|last| last.shard == ShardId::SYSTEM);
-    let map = system.as_mut().map(|system| value::<Placement>(&mut system.state, PLACEMENT_KEY));
-    let map =
-        map.transpose().boxed().context(RaftSnafu { what: "cannot read the placement map" })?;
+    let unapplied = replicas.iter().filter_map(|replica| replica.unapplied.clone()).collect();
+    let mut system = replicas.pop_if(|last| last.shard == ShardId::SYSTEM);
+    ensure!(!replicas.is_empty(), SourcesSnafu { reason: no_replica(&unreadable) });
+
+    let layouts = system.as_mut().map(committed_layouts).transpose();
+    let layouts = layouts.boxed().context(RaftSnafu { what: "cannot read the placement map" })?;
     let policy_as_of = system.as_ref().filter(|it| !it.is_complete).map(|it| it.time);
     let policy = system.map(|mut system| policy(&mut system.state)).transpose();
     let policy = policy.boxed().context(RaftSnafu { what: "cannot read the access policy" })?;
-    let doubts = transactions::resolve(&mut shards, functions).await;
-    let doubts = doubts.boxed().context(RaftSnafu { what: "cannot resolve transactions" })?;
-    let layout = switch_all(&mut shards, map.unwrap_or_default(), functions);
-    let layout = layout.boxed().context(RaftSnafu { what: "cannot complete the reshard" })?;
-    let router = layout.map_or(router, |it| it.router);
-    shards.retain(|it| router.has(it.shard));
-    ensure!(!shards.is_empty(), SourcesSnafu { reason: no_replica(&unreadable) });
-    Ok(Recovered { cluster, router, shards, policy, policy_as_of, doubts, unreadable })
+    let doubts = transactions::resolve(&mut replicas, functions).await;
+    let mut doubts = doubts.boxed().context(RaftSnafu { what: "cannot resolve transactions" })?;
+
+    let headers: Vec<_> = replicas.iter().map(|replica| replica.state.header()).collect();
+    let selected = reshards::select(replicas, layouts.unwrap_or_default(), functions).await;
+    let selected = selected.boxed().context(RaftSnafu { what: "cannot resolve a reshard" })?;
+    let reshards::Selection { shards, mut leftovers } = selected;
+    let owners = Owners::of(&shards);
+    let router = owners.latest().unwrap_or(first);
+    let coverage: Vec<_> = router.all().map(|it| owners.coverage(&shards, router, it)).collect();
+    if !coverage.contains(&Coverage::Missing) {
+        leftovers.clear();
+        // A switch waits for the prepared transactions, so the earlier ones have moved with their
+        // keys, whatever became of the shards that they name.
+        let switched = shards.iter().map(|replica| replica.state.header().switched.1).min();
+        doubts.retain(|doubt| Some(doubt.txn.started) >= switched);
+    }
+
+    let mut recovered = Recovered {
+        cluster,
+        router,
+        tables: latest_tables(&shards),
+        shards,
+        last_revision: headers.iter().map(|header| header.revision).max().unwrap_or_default(),
+        last_lease: headers.iter().map(|header| header.last_lease).max().unwrap_or_default(),
+        policy,
+        policy_as_of,
+        doubts,
+        unapplied,
+        unreadable,
+        owners,
+        coverage,
+        leftovers,
+        lost_rows: BTreeMap::new(),
+    };
+    let lost_rows = records::count_lost_rows(&mut recovered);
+    recovered.lost_rows = lost_rows.boxed().context(RaftSnafu { what: "cannot read a table" })?;
+    Ok(recovered)
 }
 
-/// Returns the latest layout that the map or any shard has reached, and switches the other shards
-/// to it. A reshard that has not got that far needs no cleanup, because its copies are hidden.
-fn switch_all(
-    shards: &mut [RecoveredShard],
-    map: Placement,
-    functions: &dyn Functions,
-) -> io::Result<Option<ShardLayout>> {
-    // A group that has replaced another has no real layout until it joins a reshard.
-    let reached = shards.iter().filter(|it| {
-        it.log.generation() == LayoutId::FIRST || it.state.header().router.has(it.shard)
-    });
-    let reached = reached.map(|it| it.state.header());
-    let reached = reached.map(|Header { router, switched: (revision, time), .. }| ShardLayout {
-        router,
-        revision,
-        time,
-    });
-    let latest = reached.chain(map.layouts).max_by_key(|it| (it.router.layout(), it.revision));
-    let Some(ShardLayout { router: to, revision, time }) = latest else { return Ok(None) };
-    for RecoveredShard { state, shard, .. } in shards {
-        let from = state.header().router;
-        // A shard that has lost the start of the job would still show the keys that have moved.
-        let steps = [ReshardStep::Begin { attempt: 0 }, ReshardStep::Switch { revision, time }];
-        for step in steps.into_iter().filter(|_| from != to && to.has(*shard)) {
-            let command = Command::Reshard(LayoutChange { from, to }, step.into());
-            state.apply_own(functions, &transactions::entry(state.header(), command))?;
-        }
+impl Recovered {
+    /// Returns the shards that may lack keys of any age.
+    pub fn missing(&self) -> Vec<ShardId> {
+        self.router.all().filter(|shard| self.coverage_of(*shard) == Coverage::Missing).collect()
     }
-    Ok(latest)
+
+    /// True if the cluster could have been in this state. Otherwise, its shards are recovered to
+    /// different points in time, and cannot continue a job that is copying rows.
+    pub fn is_consistent(&self) -> bool {
+        !self.coverage.contains(&Coverage::Missing)
+            && (self.shards.len() == 1 || self.shards.iter().all(|replica| replica.is_complete))
+    }
+
+    /// Returns the latest entry time of the recovered shards.
+    pub fn time(&self) -> Timestamp {
+        self.shards.iter().map(|replica| replica.state.header().clock).max().unwrap_or_default()
+    }
+
+    fn coverage_of(&self, shard: ShardId) -> Coverage {
+        self.coverage[usize::from(shard.get())]
+    }
+}
+
+/// Rebuilds a shard from its most advanced log, by Raft's election rule (Ongaro, 2014, section
+/// 3.6.1). Tries the other replicas for as long as they could get further.
+async fn rebuild_best(
+    sources: &[RecoverySource],
+    shard: ShardId,
+    first: ShardRouter,
+    scratch: &Path,
+    functions: &dyn Functions,
+    unreadable: &mut Vec<(NodeId, ShardId, String)>,
+) -> Option<RecoveredShard> {
+    let mut logs: Vec<_> = sources.iter().map(|it| (it, it.log.shard(shard))).collect();
+    // The log of a group that was replaced may be longer than that of its successor.
+    let generation = logs.iter().map(|(_, log)| log.generation()).max();
+    logs.retain(|(_, log)| log.last().is_some() && Some(log.generation()) == generation);
+    logs.sort_by_key(|(_, log)| std::cmp::Reverse(log.last()));
+    // If `acknowledged` is set, the replica is missing entries that it acknowledged.
+    let whole = logs.iter().filter(|(_, log)| log.acknowledged().is_none());
+    let mut present: BTreeSet<u64> = whole.map(|(it, _)| it.identity.node.get()).collect();
+
+    let mut best: Option<RecoveredShard> = None;
+    for (source, log) in logs {
+        let reached = best.as_ref().map(|best| best.state.applied());
+        if reached >= Some(log.last()) {
+            break;
+        }
+        let node = source.identity.node;
+        let rebuilt = RecoveredShard::rebuild(source, shard, first, scratch, &present, functions);
+        match rebuilt.await {
+            Ok(rebuilt) if Some(rebuilt.state.applied()) > reached => best = Some(rebuilt),
+            Ok(_) => {}
+            Err(error) => unreadable.push((node, shard, text_of(&error))),
+        }
+        // If another replica is tried, the end of this log is not recovered.
+        present.remove(&node.get());
+    }
+    best
+}
+
+/// Returns the layouts of the placement map that have certainly taken effect.
+fn committed_layouts(system: &mut RecoveredShard) -> io::Result<Vec<ShardLayout>> {
+    let Placement { mut layouts, reshard, .. } = value(&mut system.state, PLACEMENT_KEY)?;
+    // A lost leader may have overwritten this decision, and resumed the old layout.
+    if !system.is_complete && reshard.is_some_and(|job| job.phase == ReshardPhase::Switched) {
+        layouts.pop();
+    }
+    Ok(layouts)
+}
+
+/// Returns each table's descriptor from the latest catalog that has a valid one.
+fn latest_tables(shards: &[RecoveredShard]) -> BTreeMap<String, Descriptor> {
+    let mut replicas: Vec<_> = shards.iter().collect();
+    replicas.sort_by_key(|replica| replica.catalog_rank());
+    let mut tables = BTreeMap::new();
+    for replica in replicas {
+        tables.extend(replica.tables.clone());
+    }
+    tables
 }
 
 fn no_replica(unreadable: &[(NodeId, ShardId, String)]) -> String {
@@ -183,40 +248,6 @@ fn no_replica(unreadable: &[(NodeId, ShardId, String)]) -> String {
         "they contain no readable replica{}",
         unreadable.first().map(reason).unwrap_or_default()
     )
-}
-
-/// Copies a replica's state to `dir` and applies the rest of its log. Unacknowledged entries are
-/// applied too, as they would be under a new leader.
-async fn rebuild(
-    source: &RecoverySource,
-    shard: ShardId,
-    router: ShardRouter,
-    dir: &Path,
-    functions: &dyn Functions,
-) -> io::Result<Replay> {
-    let mut log = source.log.shard(shard);
-    source.copy_state(shard, dir).map_err(io::Error::other)?;
-    let config = StateConfig {
-        dir: dir.into(),
-        shard,
-        router: match shard {
-            ShardId::SYSTEM => ShardRouter::default(),
-            _ => router,
-        },
-        generation: log.generation(),
-        identity: source.identity.store(),
-        purged: log.purged(),
-        memory: Default::default(),
-    };
-    let mut state = Replay::resume(config).map_err(io::Error::other)?;
-    // If the log is behind the state, it has been superseded by a snapshot and there is nothing to
-    // apply.
-    if log.last() > state.applied() {
-        let first = state.applied().map_or(0, |applied| applied.index + 1);
-        for_each_entry(&mut log, first, |entry| state.apply(functions, entry, |_, _| ())).await?;
-    }
-    state.flush()?;
-    Ok(state)
 }
 
 fn policy(system: &mut Replay) -> io::Result<Policy> {

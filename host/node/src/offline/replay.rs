@@ -148,6 +148,7 @@ fn run(
             let each = |entry, applied| all.push((entry, applied, functions.take()));
             let applied = replay.apply(&functions, entry, each);
             applied.context(ReplayIoSnafu { what: "apply an entry" })?;
+            replay.flush_if_full().context(ReplayIoSnafu { what: "write the state" })?;
             if is_wanted {
                 ensure!(!all.is_empty(), NotOursSnafu { shard, index });
                 return all

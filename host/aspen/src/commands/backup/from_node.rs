@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use aspen_client::Timestamp;
 use aspen_core::error_text::text_of;
 use aspen_functions::WasmFunctions;
-use aspen_node::{InDoubtKind, LogEnd, Recovered, RecoveredShard, RecoverySource, recover};
+use aspen_node::{LogEnd, RecoverySource, recover};
 use clap::Args;
 use futures::executor::block_on;
 use serde_json::json;
@@ -17,7 +17,6 @@ use crate::commands::common::serving::{interruptible, keep_files_private};
 use crate::failure::Failure;
 use crate::print::{emit, exact_time};
 use aspen_backup::{Files, Manifest, save_recovered};
-use aspen_server::health::names;
 
 const HELP: &str = "\
 Stop all surviving nodes and copy their data directories to one machine. Each shard is
@@ -31,9 +30,6 @@ Examples:
   # Create the first node of the new cluster
   aspen backup restore rescued --data new";
 
-/// Maximum number of in-doubt transactions listed individually.
-const IN_DOUBT_LISTED_MAX: usize = 100;
-
 /// `aspen backup from-node`
 #[derive(Clone, Debug, Args)]
 #[command(after_help = HELP)]
@@ -46,8 +42,8 @@ pub struct FromNode {
     /// directories.
     #[arg(long)]
     pub dry_run: bool,
-    /// Create the backup even if some shards have no surviving replica. The keys on those shards
-    /// are lost.
+    /// Create the backup even if keys or rows of some shards have no surviving replica. The report
+    /// names them.
     #[arg(long)]
     pub allow_missing_shards: bool,
     #[command(flatten)]
@@ -150,16 +146,15 @@ async fn save(
     for (node, shard, reason) in &recovered.unreadable {
         eprintln!("aspen: warning: {shard} on {node} cannot be read: {}", without_remedy(reason));
     }
-    let missing = recovered.missing();
-    if !missing.is_empty() && !options.allow_missing_shards {
+    let losses = recovered.losses();
+    if !losses.is_empty() && !options.allow_missing_shards {
         return Err(failed(format!(
-            "no directory has a readable replica of {}: add the directories of other nodes, \
-             restore an earlier backup, or save the remaining shards with \
-             --allow-missing-shards",
-            names(&missing)
+            "{}\nadd the directories of other nodes, restore an earlier backup, or save the rest \
+             with --allow-missing-shards",
+            losses.join("\n")
         )));
     }
-    let differences = differences(&recovered);
+    let differences = recovered.differences();
     let manifest = save_recovered(&mut recovered, differences.clone(), files, |it| bar.add(it));
     bar.saved(options.json, files, &manifest?, &differences)?;
     if differences.is_empty() && !options.json {
@@ -169,46 +164,6 @@ async fn save(
         );
     }
     Ok(())
-}
-
-/// Describes the data that may be missing from the recovered state.
-fn differences(recovered: &Recovered) -> Vec<String> {
-    let lost = |RecoveredShard { shard, node, time, .. }: &RecoveredShard| {
-        format!("{shard} was recovered from {node}: writes since {} may be lost", exact_time(*time))
-    };
-    let incomplete = || recovered.shards.iter().filter(|shard| !shard.is_complete);
-    let mut lines: Vec<String> = incomplete().map(lost).collect();
-    let missing = recovered.missing();
-    if !missing.is_empty() {
-        lines.push(format!("all keys and timers on {} are lost", names(&missing)));
-    }
-    let earliest = incomplete().map(|shard| shard.time).min();
-    if let Some(time) = earliest.filter(|_| recovered.router.shards() > 1) {
-        lines.push(format!(
-            "cross-shard transactions since {} may be partially applied",
-            exact_time(time)
-        ));
-    }
-    lines.extend(recovered.doubts.iter().take(IN_DOUBT_LISTED_MAX).map(|doubt| {
-        let txn = doubt.txn;
-        let shard = doubt.shard;
-        match doubt.kind {
-            InDoubtKind::Partial => format!("transaction {txn} is missing its writes on {shard}"),
-            InDoubtKind::RolledBack => {
-                format!("transaction {txn} was rolled back on {shard}, but may have committed")
-            }
-        }
-    }));
-    if let Some(more @ 1..) = recovered.doubts.len().checked_sub(IN_DOUBT_LISTED_MAX) {
-        lines.push(format!("{more} more transactions are partially applied or in doubt"));
-    }
-    lines.extend(recovered.policy_as_of.map(|time| {
-        format!("access changes since {}, including revocations, may be lost", exact_time(time))
-    }));
-    if recovered.policy.is_none() {
-        lines.push("the access policy is lost: no replica of the system group is readable".into());
-    }
-    lines
 }
 
 async fn survey(data: &[PathBuf], sources: &[RecoverySource], json: bool) -> Result<(), Failure> {

@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use aspen_core::entry::decode_batch;
@@ -87,8 +88,8 @@ impl RecoverySource {
             let mut time = None;
             let last = log.last().map(|last| (last.leader_id.term, last.index));
             let first = last.map_or(0, |(_, index)| index.saturating_sub(READ_ENTRIES - 1));
-            let read = for_each_entry(&mut log, first, |entry| {
-                time = time.max(proposals(&entry)?.iter().map(|it| it.stamp).max());
+            let read = for_each_entry(&mut log, first..u64::MAX, |entry| {
+                time = time.max(proposals(&entry).iter().map(|it| it.stamp).max());
                 Ok(())
             });
             read.await.boxed().context(RaftSnafu { what: "cannot read the log" })?;
@@ -127,14 +128,14 @@ impl RecoverySource {
     }
 }
 
-/// Calls `visit` for each log entry, starting at index `first`.
+/// Calls `visit` for each entry that the log has at one of `indexes`.
 pub(super) async fn for_each_entry(
     log: &mut ShardLog,
-    first: u64,
+    indexes: Range<u64>,
     mut visit: impl FnMut(RaftEntry) -> io::Result<()>,
 ) -> io::Result<()> {
-    let first = first.max(log.purged().map_or(0, |purged| purged.index + 1));
-    let end = log.last().map_or(0, |last| last.index + 1);
+    let first = indexes.start.max(log.purged().map_or(0, |purged| purged.index + 1));
+    let end = indexes.end.min(log.last().map_or(0, |last| last.index + 1));
     for from in (first..end).step_by(READ_ENTRIES as usize) {
         let entries = log.try_get_log_entries(from..end.min(from + READ_ENTRIES)).await?;
         entries.into_iter().try_for_each(&mut visit)?;
@@ -142,11 +143,11 @@ pub(super) async fn for_each_entry(
     Ok(())
 }
 
-/// Returns the proposals in a Raft entry.
-pub(super) fn proposals(entry: &RaftEntry) -> io::Result<Vec<aspen_core::entry::Entry>> {
+/// Returns the proposals in a Raft entry. Only applying a malformed entry reports that error.
+pub(super) fn proposals(entry: &RaftEntry) -> Vec<aspen_core::entry::Entry> {
     match &entry.payload {
-        EntryPayload::Normal(proposal) => decode_batch(&proposal.0).map_err(io::Error::other),
-        EntryPayload::Blank | EntryPayload::Membership(_) => Ok(vec![]),
+        EntryPayload::Normal(proposal) => decode_batch(&proposal.0).unwrap_or_default(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => vec![],
     }
 }
 

@@ -18,13 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::entry::{Command, Entry};
+use aspen_core::entry::Command;
 use aspen_core::function::Functions;
-use aspen_core::ids::{Caller, ShardId, Timestamp, TxnId};
-use aspen_core::state::Header;
+use aspen_core::ids::{ShardId, Timestamp, TxnId};
 use aspen_core::two_phase::{Decide, Decision, Finish, Locks};
 
-use crate::offline::recovery::RecoveredShard;
+use crate::offline::recovery::replica::RecoveredShard;
 use crate::offline::recovery::source::{for_each_entry, proposals};
 
 /// A cross-shard transaction whose recovered outcome may differ from what its client saw.
@@ -71,12 +70,13 @@ pub(super) async fn resolve(
     let mut prepares = vec![];
     let mut pending = BTreeSet::new();
     let mut extents = BTreeMap::new();
-    for (at, RecoveredShard { shard, time, is_complete, state, .. }) in shards.iter().enumerate() {
+    for (at, RecoveredShard { shard, is_complete, state, .. }) in shards.iter().enumerate() {
         let prepared = state.resident().locks.all_prepared();
         prepares.extend(prepared.map(|(txn, prepare)| (at, *txn, prepare.prepare_id)));
         pending.extend(voted(*shard, &state.resident().locks));
+        let time = state.header().clock;
         let last_prepare_id = state.header().last_prepare_id;
-        extents.insert(*shard, Extent { time: *time, last_prepare_id, is_complete: *is_complete });
+        extents.insert(*shard, Extent { time, last_prepare_id, is_complete: *is_complete });
     }
     let extent = |shard: ShardId| extents.get(&shard).copied().unwrap_or_default();
     let mut evidence = Evidence::default();
@@ -84,8 +84,10 @@ pub(super) async fn resolve(
         for (txn, decision) in state.resident().locks.all_decided() {
             evidence.report_missing_prepares(*txn, decision, &extent);
         }
-        for_each_entry(log, 0, |entry| {
-            let commands = proposals(&entry)?.into_iter().map(|entry| entry.command);
+        // The entries from one that cannot be applied have had no effect.
+        let end = state.applied().map_or(0, |applied| applied.index + 1);
+        for_each_entry(log, 0..end, |entry| {
+            let commands = proposals(&entry).into_iter().map(|entry| entry.command);
             commands.for_each(|command| evidence.record(*shard, command, &pending, &extent));
             Ok(())
         })
@@ -110,25 +112,13 @@ pub(super) async fn resolve(
         }
         let known = known.filter(|_| !is_injected(Bug::AbortOnRecovery));
         let finish = known.unwrap_or_else(|| Decision::Abort.finish(txn, shard, prepare_id));
-        let entry = entry(shards[at].state.header(), Command::Finish(finish));
-        shards[at].state.apply_own(functions, &entry)?;
+        let is_commit = finish.time.is_some();
+        // A commit may be the entry that cannot be applied. Its locks are not saved.
+        if !shards[at].apply(functions, Command::Finish(finish))? && is_commit {
+            evidence.doubts.insert(InDoubtTransaction { txn, shard, kind: InDoubtKind::Partial });
+        }
     }
     Ok(evidence.doubts.into_iter().collect())
-}
-
-/// Returns an entry that does not advance the time of the shard with this header.
-pub fn entry(header: Header, command: Command) -> Entry {
-    Entry {
-        stamp: header.clock,
-        seed: 0,
-        caller: Caller::LOCAL,
-        tenant: None,
-        claim: None,
-        request: None,
-        command,
-        layout: header.router.layout(),
-        quantum: None,
-    }
 }
 
 impl Evidence {
