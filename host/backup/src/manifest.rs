@@ -13,7 +13,7 @@ use super::files::Files;
 use super::metadata::Metadata;
 
 /// The backup format version that this binary reads and writes.
-pub const FORMAT: u32 = 3;
+pub const FORMAT: u32 = 4;
 
 /// The name of the manifest.
 const COMPLETE: &str = "manifest.json";
@@ -40,10 +40,8 @@ pub struct Manifest {
     /// The number of shards of the cluster.
     pub shards: u16,
     /// The highest revision of any shard at about the backup's timestamp.
-    #[serde(default)]
     pub last_revision: u64,
     /// The highest lease number of any shard then, including the leases that had ended.
-    #[serde(default)]
     pub last_lease: u64,
     /// The public keys for which the backup is encrypted, in sorted order.
     pub recipients: Vec<String>,

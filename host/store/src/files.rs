@@ -59,8 +59,9 @@ pub fn sync_if_present(path: &Path) -> Result<(), StoreError> {
     if path.exists() { sync(path) } else { Ok(()) }
 }
 
-/// Writes the contents of `file` again, in place, and syncs them. The caller must be the file's only
-/// writer. Holes remain holes, so this needs no disk space unless the file system copies on write.
+/// Writes the contents of `file` again, in place, and syncs them. The caller must be the file's
+/// only writer. Holes remain holes, so this needs no disk space unless the file system copies on
+/// write.
 ///
 /// When a sync fails, Linux marks the pages clean without having written them. They stay readable
 /// until they are evicted, and later syncs succeed and skip them (Rebello et al., "Can Applications

@@ -7,8 +7,8 @@
 //! disk has a fixed capacity; it can fill up, fail writes, and suffer bit rot while detached. The
 //! log simulates latency (`Log::slow_down`).
 //!
-//! A sync can fail. As on Linux, the writes that it covered stay readable until the power fails, and
-//! no later sync makes them durable.
+//! A sync can fail. As on Linux, the writes that it covered stay readable until the power fails,
+//! and no later sync makes them durable.
 //!
 //! Each creation, rename and deletion since the last directory sync is also randomly kept or lost.
 

@@ -10,7 +10,7 @@
 //! | invariant | checked by |
 //! |---|---|
 //! | the data is what the model allows, also after a restore or a recovery | `audit.rs` |
-//! | IDs are unique, changes arrive once, permissions hold, errors are expected | `applications.rs` |
+//! | IDs are unique, changes arrive once, permissions hold, errors are known | `applications.rs` |
 //! | no node halts or panics, fills its disk, or exceeds its memory | `machines.rs` |
 //! | the runbooks end in a healthy cluster, on which every application proceeds | `runbook.rs` |
 //!
@@ -37,8 +37,8 @@ use super::plan::Plan;
 use super::trace::Trace;
 use operator::Operator;
 
-/// How long the cluster runs without faults before the last power cut, so that it builds on whatever
-/// they have left behind.
+/// How long the cluster runs without faults before the last power cut, so that it builds on
+/// whatever they have left behind.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
 /// Runs the plan's sequence on a new cluster.

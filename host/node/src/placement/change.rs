@@ -176,8 +176,8 @@ pub async fn change(
         Ok(is_changed)
     };
     let map = update_reading(node, PLACEMENT_KEY, &others, make).await?;
-    for shard in map.placement.groups() {
-        if map.placement.generation(shard) > earlier.placement.generation(shard) {
+    for shard in map.value.groups() {
+        if map.value.generation(shard) > earlier.placement.generation(shard) {
             tracing::warn!("{shard} held no keys and had no quorum; its change log is discarded");
         }
     }

@@ -42,8 +42,8 @@ pub fn frames(db: &Connection) -> Result<(i64, i64), rusqlite::Error> {
     db.query_row("PRAGMA wal_checkpoint(NOOP)", [], |row| Ok((row.get(1)?, row.get(2)?)))
 }
 
-/// Returns true if SQLite would skip frames of an unfinished checkpoint, whose sync may have failed.
-/// It forgets which frames it has copied once the database's last connection is closed.
+/// Returns true if SQLite would skip frames of an unfinished checkpoint, whose sync may have
+/// failed. It forgets which frames it has copied once the database's last connection is closed.
 pub fn skips_frames(db: &Connection, path: &Path) -> Result<bool, rusqlite::Error> {
     let content = std::fs::read(files::with_suffix(path, CHECKPOINT_SUFFIX)).unwrap_or_default();
     let is_unfinished = matches!(decode::<(Option<u64>, bool)>(&content), Ok((_, false)));

@@ -1,7 +1,7 @@
 //! The machines of the lifecycle test: their faults, their disks, and what a service manager does.
 //!
-//! Time passes only inside [`Machines::run_for`] and [`Machines::during`], which end faults when they
-//! are due, restart nodes as `aspen node` does, and check the bounds of disk and memory.
+//! Time passes only inside [`Machines::run_for`] and [`Machines::during`], which end faults when
+//! they are due, restart nodes as `aspen node` does, and check the bounds of disk and memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,8 +1,8 @@
 //! The model of a cluster's data: a set of named registers, each with the history of its writes.
 //!
-//! Keys, rows, timers and settings are all registers, whose values are text. A register may have the
-//! value of any write that has not certainly been overwritten. A write with an unknown outcome may
-//! take effect at any later time, so nothing certainly overwrites it.
+//! Keys, rows, timers and settings are all registers, whose values are text. A register may have
+//! the value of any write that has not certainly been overwritten. A write with an unknown outcome
+//! may take effect at any later time, so nothing certainly overwrites it.
 //!
 //! ```text
 //! writes   a at 10, acknowledged   b, unknown   c at 30, acknowledged   d at 50, acknowledged
@@ -170,8 +170,8 @@ impl Model {
         allowed
     }
 
-    /// Compares all registers with a cluster that nobody writes. `cut` returns `None` for a register
-    /// that may have been lost altogether.
+    /// Compares all registers with a cluster that nobody writes. `cut` returns `None` for a
+    /// register that may have been lost altogether.
     ///
     /// # Panics
     /// Panics if a value is not allowed. The message starts with `what`.

@@ -1,7 +1,7 @@
 //! The operator, who performs the actions of a sequence while the applications keep running.
 //!
-//! An action starts its request and returns, so that the next one can interrupt the job. The cluster
-//! may refuse any request. Out of scope: the requests for the catalog and the access list
+//! An action starts its request and returns, so that the next one can interrupt the job. The
+//! cluster may refuse any request. Out of scope: the requests for the catalog and the access list
 //! (`changes.rs`), replacing the cluster (`restore.rs`), and healing it (`runbook.rs`).
 
 use std::cell::RefCell;
@@ -201,7 +201,8 @@ impl Operator {
         abort_all(&mut self.applications).await;
     }
 
-    /// Interrupts the operator's own commands. The cluster finishes the jobs that they have started.
+    /// Interrupts the operator's own commands. The cluster finishes the jobs that they have
+    /// started.
     pub async fn interrupt_requests(&mut self) {
         abort_all(&mut self.requests).await;
     }

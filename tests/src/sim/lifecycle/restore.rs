@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! a full backup          ---.
-//! a continuous backup    ----+--> stop all nodes -> restore on one machine -> check -> two nodes join
+//! a continuous backup    ----+--> stop all nodes -> restore on one machine -> check -> add nodes
 //! the disks of 1-2 nodes ---'
 //! ```
 //!

@@ -110,7 +110,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
                 eprintln!("aspen: warning: quota {problem}");
             }
         }
-        Ok((restored, client.tables().jobs().await?))
+        Ok::<_, Failure>((restored, client.tables().jobs().await?))
     };
     let filled = init_filled(data, shards.unwrap_or(before), *replicas, fill);
     let (Restored { hash, differences, .. }, jobs) = interruptible(filled, INTERRUPTED).await??;
