@@ -40,6 +40,14 @@ struct Promise<'a> {
     cut: &'a dyn Fn(&str) -> Option<Cut>,
     /// True if every transaction is kept or lost as a whole.
     is_consistent: bool,
+    /// True if the report tells the operator to repair the table's indexes.
+    needs_repair: bool,
+}
+
+impl<'a> Promise<'a> {
+    fn of_backup(cut: &'a dyn Fn(&str) -> Option<Cut>) -> Promise<'a> {
+        Promise { what: "restore", cut, is_consistent: true, needs_repair: false }
+    }
 }
 
 impl Operator {
@@ -96,8 +104,7 @@ impl Operator {
             }
         };
         self.stop_cluster().await;
-        let promise = Promise { what: "restore", cut: &|_| Some(cut), is_consistent: true };
-        self.replace_cluster(&files, None, variant, promise).await;
+        self.replace_cluster(&files, None, variant, Promise::of_backup(&|_| Some(cut))).await;
         Ok(())
     }
 
@@ -117,8 +124,7 @@ impl Operator {
         let (first, last) = ranges[rand::random_range(0..ranges.len())];
         let time = Timestamp::new(rand::random_range(first.get()..=last.get()));
         let cut = Cut { kept_before: time.after(1), lost_after: time };
-        let promise = Promise { what: "restore", cut: &|_| Some(cut), is_consistent: true };
-        self.replace_cluster(&files, Some(time), variant, promise).await;
+        self.replace_cluster(&files, Some(time), variant, Promise::of_backup(&|_| Some(cut))).await;
         Ok(())
     }
 
@@ -144,14 +150,22 @@ impl Operator {
         if !recovered.doubts.is_empty() {
             everywhere = everywhere.map(|_| Timestamp::default());
         }
+        let has_losses = !recovered.losses().is_empty();
         let cut = |name: &str| {
             if SINGLE_SHARD.iter().any(|prefix| name.starts_with(prefix)) {
                 return recovered.complete_before(name.as_bytes()).map(Cut::keeping);
             }
+            if name.starts_with("row/") && has_losses {
+                return None;
+            }
             everywhere.map(Cut::keeping)
         };
-        let is_consistent = everywhere == Some(Cut::ALL.kept_before);
-        let promise = Promise { what: "recovery", cut: &cut, is_consistent };
+        let promise = Promise {
+            what: "recovery",
+            cut: &cut,
+            is_consistent: recovered.is_consistent() && recovered.doubts.is_empty(),
+            needs_repair: recovered.tables_to_repair().contains(&ITEM),
+        };
         self.replace_cluster(&files, None, variant / 4, promise).await;
     }
 
@@ -167,7 +181,7 @@ impl Operator {
 
         let mut result = recover(&sources, scratch.directory(), &functions, drop).await;
         if let Ok(recovered) = &mut result {
-            self.trace.event(format_args!("  recovered {:?}", recovered.shards));
+            self.trace.event(format_args!("  recovered: {:#?}", recovered.differences()));
             Manifest::claim(files).expect("the directory is new");
             let saved = backup::save_recovered(recovered, vec![], files, drop);
             saved.unwrap_or_else(|error| panic!("recovery: {error}"));
@@ -281,7 +295,7 @@ async fn resume(client: &Client, promise: &Promise<'_>) -> Values {
     for consumer in insist("listing consumers", || client.admin().paused_consumers()).await {
         insist("resuming a consumer", || consumer.unpause(client)).await;
     }
-    if !promise.is_consistent {
+    if promise.needs_repair {
         insist("a repair of the table", || repair_table(client)).await;
     }
 
