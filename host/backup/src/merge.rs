@@ -25,7 +25,7 @@ use aspen_core::view::{Alias, Record};
 use super::changes::{BY_KEY, SavedChange, SavedSet};
 use super::error::*;
 use super::hash::RecordsHash;
-use super::manifest::Totals;
+use super::manifest::{Manifest, Totals};
 use super::part::{LeaseEntry, PartReader};
 use super::restore_point::RestorePoint;
 
@@ -123,15 +123,24 @@ impl Floors {
     /// Returns the starting counter values for restoring `restore_point` at the current time.
     pub fn of(restore_point: &RestorePoint) -> Floors {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let ms = (now as u64).max(restore_point.time.get()).saturating_sub(Self::EPOCH_MS);
-        let manifest = &restore_point.manifest;
+        Floors::at(&restore_point.manifest, (now as u64).max(restore_point.time.get()))
+    }
+
+    fn at(manifest: &Manifest, now: u64) -> Floors {
+        let ms = now.saturating_sub(Self::EPOCH_MS);
+        let age = now.saturating_sub(manifest.time);
         let saved = manifest.content.values().map(|shard| shard.revision);
-        let revision = saved.fold(manifest.last_revision, u64::max).saturating_add(Self::JUMP);
-        let lease = manifest.last_lease.saturating_add(Self::JUMP);
-        Floors {
-            revision: Revision::new(revision.max(ms.saturating_mul(Self::REVISIONS_PER_MS))),
-            lease: LeaseId::new(lease.max(ms.saturating_mul(Self::LEASES_PER_MS))).number(),
-        }
+        let last_revision = saved.fold(manifest.last_revision, u64::max);
+        let revision = Self::floor(last_revision, Self::REVISIONS_PER_MS, ms, age);
+        let lease = Self::floor(manifest.last_lease, Self::LEASES_PER_MS, ms, age);
+        Floors { revision: Revision::new(revision), lease: LeaseId::new(lease).number() }
+    }
+
+    /// Returns the start of a counter that was at `last` in a backup that is `age` ms old. The jump
+    /// may lead the clock by hours, so it must also grow between two restores of that backup.
+    fn floor(last: u64, per_ms: u64, ms: u64, age: u64) -> u64 {
+        let jumped = last.saturating_add(Self::JUMP).saturating_add(age.saturating_mul(per_ms));
+        jumped.max(ms.saturating_mul(per_ms))
     }
 }
 
@@ -408,4 +417,28 @@ fn image(lease: &LeaseEntry) -> LeaseImage {
 fn is_first_descriptor(key: &Key) -> bool {
     let name = table_name(key.as_bytes());
     name.is_some_and(|name| descriptor_key(name, Catalog::SHARD).is_ok_and(|first| first == *key))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::files::{Files, Keys};
+
+    #[test]
+    fn two_restores_of_a_restored_cluster_start_at_different_counters() {
+        let files = Files::new(Path::new("unused"), Keys::default());
+        let time = Floors::EPOCH_MS + 100 * 86_400_000;
+        let mut manifest = Manifest::new(&files, 7, 1, Timestamp::new(time));
+        let restored = Floors::at(&manifest, time);
+        manifest.last_revision = restored.revision.get();
+        manifest.last_lease = restored.lease.get();
+
+        let first = Floors::at(&manifest, time + 1_000);
+        let second = Floors::at(&manifest, time + 2_000);
+        assert!(first.lease.get() >= manifest.last_lease + Floors::JUMP);
+        assert_eq!(second.lease.get() - first.lease.get(), 1_000 * Floors::LEASES_PER_MS);
+        assert_eq!(second.revision.get() - first.revision.get(), 1_000 * Floors::REVISIONS_PER_MS);
+    }
 }
