@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! state-3.db valid ------------------------------------------> use it
-//! state-3.db corrupt --> set aside --> snapshot valid -------> state-4.db, a copy of it
-//!                                  --> log complete ---------> state-4.db, empty; Raft reapplies
-//!                                  --> neither --------------> StateLost: rejoin the node
+//! state-3.db corrupt --> snapshot valid --> set aside -------> state-4.db, a copy of it
+//!                    --> log complete ----> set aside -------> state-4.db, empty; Raft reapplies
+//!                    --> neither ---------> left in place ---> StateLost: rejoin the node
 //! ```
 //!
 //! A diverged replica's state (`divergence.rs`) is treated as corrupt, as is any snapshot taken
@@ -64,7 +64,7 @@ pub fn recover(
         valid_snapshot(snapshots)?;
     }
     let (mut opened, file) = match newest(dir)? {
-        Some(file) => (open_or_quarantine(&file, owner, is_checked)?, file),
+        Some(file) => (open_or_quarantine(&file, owner, is_checked, purged, snapshots)?, file),
         None => (None, StateFile::new(dir, 0)),
     };
     if is_checked
@@ -146,11 +146,13 @@ fn is_suspect(dir: &Path) -> bool {
     dir.join(SUSPECT_MARKER).exists()
 }
 
-/// Opens `file`. If it is corrupt, moves it aside and returns `None`.
+/// Opens `file`. If it is corrupt and can be rebuilt, moves it aside and returns `None`.
 fn open_or_quarantine(
     file: &StateFile,
     owner: &Owner,
     is_checked: bool,
+    purged: Option<LogId>,
+    snapshots: &Snapshots,
 ) -> Result<Option<SqliteState>, StoreError> {
     // The last run may have ended with a failed sync. The database needs no rewrite, because SQLite
     // keeps the WAL until a checkpoint has succeeded, and the next one copies all of it again.
@@ -162,9 +164,20 @@ fn open_or_quarantine(
         Ok(state) => Err(foreign(&file.path, owner, &state.owner)),
         Err(error) if error.is_corruption() => {
             let path = file.path.display();
-            tracing::warn!(
-                "database file {path} is corrupt: {error}; moving it aside to rebuild it"
-            );
+            tracing::warn!("database file {path} is corrupt: {error}");
+            // SQLite reports a failed read as corruption. The file may be the only copy, and be
+            // intact once the disk works again.
+            if let Some(purged) = purged {
+                let last = valid_snapshot(snapshots)?.and_then(|found| found.meta.last_log_id);
+                let lost = StateLostSnafu {
+                    shard: owner.shard,
+                    dir: file.dir(),
+                    applied: None::<LogId>,
+                    purged,
+                };
+                ensure!(last >= Some(purged), lost);
+            }
+            tracing::warn!("moving {path} aside to rebuild it");
             quarantine(file).map(|()| None)
         }
         Err(error) => Err(state_error("opening", &file.path)(error)),

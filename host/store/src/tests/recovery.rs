@@ -193,6 +193,29 @@ fn storage_lost_state_is_refused_when_nothing_can_rebuild_it() {
     });
 }
 
+/// The corruption stands for a disk whose reads fail for a while.
+#[test]
+fn storage_only_copy_of_a_state_is_used_once_it_is_readable_again() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        apply(&mut machine, entries()).await.unwrap();
+        close_state(machine, reader).await;
+        let path = dir.path().join("s0/state-1.db");
+        let intact = fs::read(&path).unwrap();
+        corruption(dir.path(), |bytes| bytes[..16].fill(7));
+        for _ in 0..2 {
+            let error = try_open_state(dir.path(), Some(log_id(1, 4))).err().unwrap();
+            assert!(matches!(error, StoreError::StateLost { .. }), "{error}");
+            assert_eq!(state_files(dir.path()), ["state-1.db"]);
+        }
+
+        fs::write(&path, intact).unwrap();
+        let (_machine, reader) = try_open_state(dir.path(), Some(log_id(1, 4))).unwrap();
+        assert_eq!(value(&reader, "a").as_deref(), Some("3"));
+    });
+}
+
 #[test]
 fn storage_state_behind_the_purged_log_is_restored_from_its_snapshot() {
     let dir = tempfile::tempdir().unwrap();
