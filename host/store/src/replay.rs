@@ -45,7 +45,7 @@ impl Replay {
         let StateConfig { dir, shard, router, generation, identity, .. } = config;
         let owner = Owner { identity, shard };
         let none = StateFile::new(&dir, 0);
-        let file = match snapshot::current(from) {
+        let file = match snapshot::current(from)? {
             Some(snapshot) => {
                 snapshot.snapshot.verify()?;
                 recovery::install(&snapshot, &owner, &none)?

@@ -7,10 +7,12 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use snafu::ResultExt;
 
 use super::file::{Snapshot, SnapshotFile};
-use crate::error::StoreError;
+use crate::error::{FileSnafu, StoreError};
 use crate::files;
+use crate::state::is_corruption;
 use crate::state::segments::Extent;
 use crate::types::SnapshotMeta;
 
@@ -31,11 +33,22 @@ pub struct SnapshotManifest {
 
 /// Returns the snapshot in `dir` without modifying the directory. A corrupt manifest is treated as
 /// missing.
-pub fn current(dir: &Path) -> Option<Snapshot> {
-    read(dir).unwrap_or_else(|error| {
-        tracing::warn!("ignoring the snapshot in {}: {error}", dir.display());
-        None
-    })
+///
+/// # Errors
+/// Fails if an error says nothing about the files, such as a lack of file descriptors.
+pub fn current(dir: &Path) -> Result<Option<Snapshot>, StoreError> {
+    let error = match read(dir) {
+        Ok(snapshot) => return Ok(snapshot),
+        Err(error) => error,
+    };
+    let reason = error.to_string();
+    if let Ok(error) = error.downcast::<StoreError>()
+        && !is_corruption(&*error)
+    {
+        return Err(*error);
+    }
+    tracing::warn!("ignoring the snapshot in {}: {reason}", dir.display());
+    Ok(None)
 }
 
 /// Durably points the manifest in `dir` at `snapshot`.
@@ -56,10 +69,10 @@ pub fn write(dir: &Path, snapshot: &Snapshot) -> Result<(), StoreError> {
 /// Returns the snapshot in directory `dir`, or the reason why it cannot be used.
 pub fn read(dir: &Path) -> Result<Option<Snapshot>, Box<dyn std::error::Error>> {
     let path = dir.join(NAME);
-    if !path.exists() {
-        return Ok(None);
-    }
-    let stored = std::fs::read(&path)?;
+    let stored = match std::fs::read(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        stored => stored.context(FileSnafu { what: "reading", path: &path })?,
+    };
     let (content, _) = stored
         .split_last_chunk()
         .filter(|(content, hash)| seahash::hash(content).to_le_bytes() == **hash)

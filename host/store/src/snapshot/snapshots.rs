@@ -55,7 +55,7 @@ impl Snapshots {
         // Sync before deleting anything, because the previous run may have crashed before syncing
         // the rename that made a file obsolete.
         files::sync(dir)?;
-        let current = manifest::current(dir);
+        let current = manifest::current(dir)?;
         let keep = current.as_ref().and_then(|snapshot| snapshot.snapshot.path.file_name());
         for name in files::names(dir)? {
             let ours = name.starts_with("snapshot-") || name.starts_with("incoming-");

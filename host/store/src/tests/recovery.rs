@@ -172,6 +172,31 @@ fn storage_corrupt_state_is_restored_from_its_snapshot() {
 }
 
 #[test]
+fn storage_snapshot_survives_an_error_that_is_not_corruption() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        apply(&mut machine, entries()).await.unwrap();
+        machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        close_state(machine, reader).await;
+        corruption(dir.path(), |bytes| bytes.clear());
+
+        // A link to itself cannot be opened, as if the process had no free file descriptor.
+        let manifest = dir.path().join("s0/snapshot.meta");
+        let content = fs::read(&manifest).unwrap();
+        fs::remove_file(&manifest).unwrap();
+        std::os::unix::fs::symlink(&manifest, &manifest).unwrap();
+        let error = try_open_state(dir.path(), Some(log_id(1, 4))).err().unwrap();
+        assert!(matches!(error, StoreError::File { .. }), "{error}");
+
+        fs::remove_file(&manifest).unwrap();
+        fs::write(&manifest, content).unwrap();
+        let (_machine, reader) = try_open_state(dir.path(), Some(log_id(1, 4))).unwrap();
+        assert_eq!(value(&reader, "a").as_deref(), Some("3"));
+    });
+}
+
+#[test]
 fn storage_lost_state_is_refused_when_nothing_can_rebuild_it() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
