@@ -27,7 +27,7 @@ pub use bootstrap::{bootstrap_map, create_group, is_served};
 #[cfg(test)]
 pub use change::{Joining, change};
 pub use change::{can_dial, check_invitation, check_proof, join, place};
-pub use host::{host, open_replica};
+pub use host::{host, open_at_startup, open_replica};
 pub use leader_balancing::balance_leaders;
 pub use map::{discover_members, follow, reload_map, update as update_map};
 pub use reconcile::reconcile;

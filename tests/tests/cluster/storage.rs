@@ -4,9 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use aspen_client::{KeyRange, ScanOptions};
+use aspen_core::ids::ShardId;
 use aspen_node::Timing;
 use aspen_server::dev::DevCluster;
 use aspen_tests::cluster::Cluster;
+use aspen_tests::lone_node::until;
 
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
@@ -121,6 +123,29 @@ async fn storage_corrupt_log_stops_one_node_and_the_others_continue() {
     let client = cluster.client().await;
     client.put("k0", "still here").await.unwrap();
     client.close().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn storage_io_error_in_one_shard_does_not_keep_a_node_from_starting() {
+    let mut cluster = filled(3).await;
+    cluster.equal_digests().await;
+    cluster.stop_node(0).await;
+    // Reading a directory fails, even for root.
+    let obstacle = cluster.directory(0).join("shard-0/diverged");
+    std::fs::create_dir(&obstacle).unwrap();
+    cluster.start_node(0).await;
+    let node = cluster.servers[0].as_ref().unwrap().node().clone();
+    let failure = node.shard_status(ShardId::new(0)).unwrap().failed;
+    assert!(failure.is_some_and(|reason| reason.starts_with("unavailable")));
+
+    std::fs::remove_dir(&obstacle).unwrap();
+    until("the replica is opened", async || {
+        node.shard_status(ShardId::new(0)).is_some_and(|status| status.failed.is_none())
+    })
+    .await;
+    drop(node);
+    cluster.equal_digests().await;
     cluster.stop().await;
 }
 

@@ -409,7 +409,7 @@ async fn open_replicas(Features { node, access, .. }: &Features) -> Result<(), N
     let mut opened = stream::iter(here)
         .map(|shard| {
             let node = node.clone();
-            async move { placement::open_replica(&node, shard).await }
+            async move { placement::open_at_startup(&node, shard).await }
         })
         .buffered(CONCURRENT_OPENS_MAX);
     // Wait until every replica has finished opening before returning an error, so that the replicas

@@ -10,7 +10,7 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;
 use aspen_core::error_text::text_of;
 use aspen_core::ids::ShardId;
-use aspen_store::{LogId, StoreError};
+use aspen_store::{LogId, StoreError, is_io_error};
 use tokio::time::sleep;
 
 use crate::error::NodeError;
@@ -50,6 +50,18 @@ pub async fn open(node: &Arc<LocalNode>, shard: ShardId) -> bool {
             false
         }
     }
+}
+
+/// Opens a data shard's replica as the node starts. In a cluster, an I/O error in its files leaves
+/// only this replica down. A single node, such as an embedded store, fails instead.
+pub async fn open_at_startup(node: &Arc<LocalNode>, shard: ShardId) -> Result<(), NodeError> {
+    let Err(error) = open_replica(node, shard).await else { return Ok(()) };
+    let has_peers = node.map().placement.nodes.len() > 1;
+    if !has_peers || !is_io_error(&text_of(&error)) {
+        return Err(error);
+    }
+    retry_opening(node, shard, &error);
+    Ok(())
 }
 
 /// Reports why the replica of `shard` cannot be opened, and keeps trying in the background.
