@@ -39,7 +39,7 @@ use aspen_core::function::Functions;
 use aspen_core::ids::{LeaseId, NodeId, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::{PLACEMENT_KEY, Placement, ReshardPhase, ShardLayout, ShardRouter};
-use aspen_store::Replay;
+use aspen_store::{Replay, is_disk_full};
 use aspen_tables::descriptor::Descriptor;
 use serde::de::DeserializeOwned;
 use snafu::{ResultExt, ensure};
@@ -96,6 +96,7 @@ pub struct Recovered {
 ///
 /// # Errors
 /// Returns [`NodeError::Sources`] unless the sources are distinct nodes of the same cluster.
+/// Also fails if the disk of `scratch` is full.
 pub async fn recover(
     sources: &[RecoverySource],
     scratch: &Path,
@@ -108,7 +109,8 @@ pub async fn recover(
     let groups = sources.iter().map(RecoverySource::groups).max().unwrap_or_default();
     for shard in (0..groups).map(ShardId::new).chain([ShardId::SYSTEM]) {
         let rebuilt = rebuild_best(sources, shard, first, scratch, functions, &mut unreadable);
-        replicas.extend(rebuilt.await);
+        let rebuilt = rebuilt.await.boxed();
+        replicas.extend(rebuilt.context(RaftSnafu { what: "the backup's disk is full" })?);
         progress(shard);
     }
     let unapplied = replicas.iter().filter_map(|replica| replica.unapplied.clone()).collect();
@@ -184,7 +186,8 @@ impl Recovered {
 }
 
 /// Rebuilds a shard from its most advanced log, by Raft's election rule (Ongaro, 2014, section
-/// 3.6.1). Tries the other replicas for as long as they could get further.
+/// 3.6.1). Tries the other replicas for as long as they could get further. Fails only if the disk
+/// of `scratch` is full, which says nothing about a replica.
 async fn rebuild_best(
     sources: &[RecoverySource],
     shard: ShardId,
@@ -192,7 +195,7 @@ async fn rebuild_best(
     scratch: &Path,
     functions: &dyn Functions,
     unreadable: &mut Vec<(NodeId, ShardId, String)>,
-) -> Option<RecoveredShard> {
+) -> io::Result<Option<RecoveredShard>> {
     let mut logs: Vec<_> = sources.iter().map(|it| (it, it.log.shard(shard))).collect();
     // The log of a group that was replaced may be longer than that of its successor.
     let generation = logs.iter().map(|(_, log)| log.generation()).max();
@@ -213,12 +216,13 @@ async fn rebuild_best(
         match rebuilt.await {
             Ok(rebuilt) if Some(rebuilt.state.applied()) > reached => best = Some(rebuilt),
             Ok(_) => {}
+            Err(error) if is_disk_full(&text_of(&error)) => return Err(error),
             Err(error) => unreadable.push((node, shard, text_of(&error))),
         }
         // If another replica is tried, the end of this log is not recovered.
         present.remove(&node.get());
     }
-    best
+    Ok(best)
 }
 
 /// Returns the layouts of the placement map that have certainly taken effect.

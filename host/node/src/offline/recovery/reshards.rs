@@ -18,10 +18,12 @@ use std::io;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::{Command, ReshardStep};
+use aspen_core::error_text::text_of;
 use aspen_core::function::Functions;
 use aspen_core::ids::Revision;
 use aspen_core::placement::{LayoutChange, ShardLayout};
 use aspen_core::state::{Header, Ownership};
+use aspen_store::is_disk_full;
 
 use crate::offline::recovery::owners::Owners;
 use crate::offline::recovery::replica::RecoveredShard;
@@ -180,8 +182,13 @@ async fn undo_switches(
         if !Owners::new(known.iter().copied()).of_keys_in(before).contains(&None) {
             continue;
         }
-        // If the snapshot is unusable, the report names the keys as missing.
-        if let Ok(Some(earlier)) = replica.rewound(index, functions).await
+        let earlier = match replica.rewound(index, functions).await {
+            Ok(earlier) => earlier,
+            Err(error) if is_disk_full(&text_of(&error)) => return Err(error),
+            // If the snapshot is unusable, the report names the keys as missing.
+            Err(_) => None,
+        };
+        if let Some(earlier) = earlier
             && earlier.ownership() == before
             && earlier.unapplied.is_none()
         {

@@ -398,3 +398,32 @@ fn everything_before_an_entry_that_cannot_be_applied_is_recovered() {
         assert!(line.contains(reason), "{line}");
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn full_scratch_disk_is_not_reported_as_a_lost_shard() {
+    let mut logs = Logs::of_minority(2);
+    logs.push(S0, [put(&key_on(S0, "", ""), 1)]);
+    logs.push(S1, [put(&key_on(S1, "", ""), 1)]);
+    let directory = tempfile::tempdir().unwrap();
+    let states = directory.path().to_path_buf();
+    let address = format!("{}@127.0.0.1:1", "07".repeat(32)).parse().unwrap();
+    let identity = Identity::new(1, NodeId::new(1), 2, address);
+    let log = Log::open(states.join("log"), identity.store()).unwrap();
+    for shard in [S0, S1] {
+        block_on(log.shard(shard).blocking_append(logs.entries(shard))).unwrap();
+    }
+
+    // Copying this file of the second shard finds no space.
+    let scratch = states.join("scratch");
+    let original = shard_directory(&states, S1);
+    let copy = shard_directory(&scratch, S1).with_extension("n1");
+    std::fs::create_dir_all(&original).unwrap();
+    std::fs::create_dir_all(&copy).unwrap();
+    std::fs::write(original.join("changes-1.log"), "changes").unwrap();
+    std::os::unix::fs::symlink("/dev/full", copy.join("changes-1.log")).unwrap();
+
+    let sources = [RecoverySource::new(identity, log, states)];
+    let error = block_on(recover(&sources, &scratch, &NoFunctions, drop)).unwrap_err();
+    assert_eq!(error.to_string(), "the backup's disk is full");
+}
