@@ -185,6 +185,20 @@ fn keys_that_replace_others_are_limited_by_their_tombstones() {
     assert!(commits(shard, &[delete(&name(4))]));
 }
 
+/// Deleting a row with a negative amount can lengthen a global sum on another shard.
+#[test]
+fn existing_sums_get_longer_within_the_allowance() {
+    let sum = "@table/t/index/total/1/={a}";
+    let shard = &mut Shard::new();
+    assert!(commits(shard, &[set(sum, "1"), set("plain", "1")]));
+    raise(shard);
+    assert!(commits(shard, &[set(sum, "12")]));
+    assert!(!commits(shard, &[set(sum, "123"), set("plain", "12")]));
+    assert!(!commits(shard, &[set("@table/t/index/total/1/={b}", "1")]));
+    assert!(commits(shard, &[set(sum, &"1".repeat(1 + ALLOWANCE as usize))]));
+    assert!(!commits(shard, &[set(sum, &"1".repeat(2 + ALLOWANCE as usize))]));
+}
+
 #[test]
 fn change_log_grows_by_at_most_the_allowance_even_if_a_reshard_holds_it() {
     let page = [set("page", &"x".repeat(500))];

@@ -5,6 +5,7 @@
 //! idempotency keys, uploads    refused (`idempotency.rs`, `uploads.rs`, `catalog.rs`, `import.rs`)
 //! consumers' keys and leases   refused beyond the allowance
 //! keys that replace others     refused beyond the allowance, because each leaves a tombstone
+//! sums that get longer         share that allowance, because a row's delete can cause them
 //! records of timers' runs      beyond the allowance, timers wait
 //! change log, sessions         beyond the allowance, the oldest are discarded
 //! ```
@@ -21,7 +22,7 @@ use crate::entry::Entry;
 use crate::ids::ShardId;
 use crate::key::{Key, Kind, Value, is_consumer_key, is_internal};
 use crate::limits::{ALARM_SESSION_BYTES, ROW_OVERHEAD_BYTES};
-use crate::placement::is_change_marker;
+use crate::placement::{is_change_marker, is_index_key};
 use crate::state::{Header, Internal, SpaceAlarm, State};
 use crate::transaction::{Expiry, Operation, Transact, WriteOp};
 use crate::view::HostError;
@@ -64,6 +65,7 @@ pub fn refuses_writes<'a, S: State>(
     let mut data = Change::default();
     let mut consumers = Change::default();
     let mut new_keys = 0;
+    let mut sums = 0;
     let mut written: BTreeMap<&Key, Footprint> = BTreeMap::new();
     for write in writes {
         let key = write.key();
@@ -80,10 +82,11 @@ pub fn refuses_writes<'a, S: State>(
         if before.record == 0 && after.record > 0 {
             new_keys += u64::from(tombstone_bytes(key));
         }
+        sums += u64::from(sum_growth(key, before.record, after.record));
     }
-    Ok(data.growth() > 0
+    Ok(data.growth() > sums
         || !alarm.allows(alarm.consumers, consumers.growth())
-        || !alarm.allows(alarm.new_keys, new_keys))
+        || !alarm.allows(alarm.new_keys, new_keys + data.growth()))
 }
 
 /// Returns true if the alarm is raised, and refuses the leases that a branch of `transact` grants.
@@ -111,9 +114,11 @@ pub fn count(alarm: &mut SpaceAlarm, key: &Key, before: Option<&Value>, after: O
     } else if is_consumer_key(key.as_bytes()) {
         &mut alarm.consumers
     } else {
-        if before.is_none() {
-            alarm.new_keys = alarm.new_keys.saturating_add(tombstone_bytes(key));
-        }
+        let bytes = match before {
+            None => tombstone_bytes(key),
+            Some(_) => sum_growth(key, record_bytes(key, before), record_bytes(key, after)),
+        };
+        alarm.new_keys = alarm.new_keys.saturating_add(bytes);
         return;
     };
     *used = used.saturating_add(record_bytes(key, after)).saturating_sub(record_bytes(key, before));
@@ -209,6 +214,12 @@ fn tombstone_bytes(key: &Key) -> u32 {
         return 0;
     }
     key.len() as u32 + ROW_OVERHEAD_BYTES
+}
+
+/// Returns the bytes by which a write lengthens an existing sum. Deleting a row can do that to a
+/// global sum, whose shard removes nothing in return.
+fn sum_growth(key: &Key, before: u32, after: u32) -> u32 {
+    if before > 0 && is_index_key(key.as_bytes()) { after.saturating_sub(before) } else { 0 }
 }
 
 fn is_timer_key(key: &Key) -> bool {

@@ -119,6 +119,11 @@ pub fn is_change_marker(key: &[u8]) -> bool {
     split_table_key(key).is_some_and(|(_, rest)| rest.starts_with(b"/log/"))
 }
 
+/// Returns true for an entry of an index, or for a cell of a count or sum.
+pub(crate) fn is_index_key(key: &[u8]) -> bool {
+    split_table_key(key).is_some_and(|(_, rest)| rest.starts_with(b"/index/"))
+}
+
 /// Returns the tag of a table's row, with its braces.
 pub(crate) fn row_tag(key: &[u8]) -> Option<&[u8]> {
     let rest = split_table_key(key)?.1.strip_prefix(ROWS)?;

@@ -15,7 +15,8 @@ pub struct SpaceAlarm {
     pub consumers: u32,
     /// The bytes by which the timers have grown, by recording their runs.
     pub timers: u32,
-    /// The bytes of the tombstones that the keys created since will leave.
+    /// The bytes of the tombstones that the keys created since will leave, and by which sums
+    /// have become longer.
     pub new_keys: u32,
     /// The number of sessions above which idle ones are closed.
     pub sessions_max: u32,
