@@ -22,6 +22,9 @@ use crate::replication::{LocalNode, send_to_leader};
 /// The status message prefix for a replica that cannot be opened.
 const UNAVAILABLE: &str = "unavailable";
 
+/// The status message prefix for a replica that has moved, but whose files remain.
+const NOT_DELETED: &str = "no longer assigned to this node, but the replica cannot be deleted";
+
 /// The pause after a replica has failed to open. It doubles up to [`OPEN_RETRY_MAX`], because an
 /// attempt may read all of the replica's files.
 const OPEN_RETRY_MIN: Duration = Duration::from_secs(1);
@@ -34,7 +37,7 @@ const DISCARD_RETRY: Duration = Duration::from_secs(5);
 pub async fn open(node: &Arc<LocalNode>, shard: ShardId) -> bool {
     let _guard = node.changing(shard).lock().await;
     let is_here = shard == ShardId::SYSTEM || node.map().placement.hosts(node.id(), shard);
-    if !is_here || node.is_stopping() || node.waiting(shard).is_some() {
+    if !is_here || node.is_stopping() || is_being_opened(node, shard) {
         return false;
     }
     if node.opener().stored_generation(shard) != node.generation(shard) {
@@ -50,6 +53,12 @@ pub async fn open(node: &Arc<LocalNode>, shard: ShardId) -> bool {
             false
         }
     }
+}
+
+/// Returns true if a background task is waiting to open the replica of `shard`. No task waits for
+/// one whose deletion has failed, which is opened as after a crash if it returns to this node.
+pub fn is_being_opened(node: &LocalNode, shard: ShardId) -> bool {
+    node.waiting(shard).is_some_and(|reason| !reason.starts_with(NOT_DELETED))
 }
 
 /// Opens a data shard's replica as the node starts. In a cluster, an I/O error in its files leaves
@@ -172,15 +181,8 @@ pub async fn clear(node: &LocalNode, shard: ShardId) {
     }
     match delete_replica(node, shard).await {
         Ok(()) => tracing::info!("{shard} has moved to another node"),
-        // The deletion is retried at the next startup.
-        Err(error) => {
-            node.set_waiting(
-                shard,
-                &format!(
-                    "no longer assigned to this node, but the replica cannot be deleted: {error}"
-                ),
-            );
-        }
+        // The deletion is retried while the replica is waiting.
+        Err(error) => node.set_waiting(shard, &format!("{NOT_DELETED}: {error}")),
     }
 }
 

@@ -39,7 +39,7 @@ use tokio::time::sleep;
 use crate::limits::{CONCURRENT_MOVES_MAX, RECONCILE_INTERVAL};
 use crate::peer::PlacementMap;
 use crate::placement::bootstrap::create_group;
-use crate::placement::host::{clear, discard_replaced, open};
+use crate::placement::host::{clear, discard_replaced, is_being_opened, open};
 use crate::placement::reconfigure::reconfigure;
 use crate::placement::target::{TargetMembers, bootstrap_node, is_copied, responsive};
 use crate::placement::zones::spread;
@@ -163,10 +163,10 @@ fn due(node: &LocalNode, map: &PlacementMap, shard: ShardId, copying: &mut usize
     }
     let is_here = shard == ShardId::SYSTEM || map.placement.hosts(node.id(), shard);
     let Some(replica) = node.replica(shard) else {
-        return match node.waiting(shard) {
-            None => is_here.then_some(Step::Open),
-            Some(_) => (!is_here).then_some(Step::Clear),
-        };
+        if is_here {
+            return (!is_being_opened(node, shard)).then_some(Step::Open);
+        }
+        return node.waiting(shard).map(|_| Step::Clear);
     };
     if !is_here {
         return Some(Step::Clear);

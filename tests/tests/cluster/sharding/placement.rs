@@ -16,6 +16,7 @@ use aspen_protocol::{ClusterInfo, ErrorReply, PROTOCOL_VERSION, Request, Respons
 use aspen_server::join;
 use aspen_server::server::{BoundServer, ServerError};
 use aspen_tests::cluster::{Cluster, from_node, pause, to_node};
+use aspen_tests::lone_node::until;
 use tokio::task::JoinHandle;
 
 /// A timeout that is generous even for a slow machine.
@@ -470,4 +471,32 @@ fn copy_directory(from: &std::path::Path, to: &std::path::Path) {
             }
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn placement_returns_a_replica_to_a_node_that_could_not_delete_it() {
+    let shard = ShardId::new(0);
+    let (cluster, client) = five_nodes(1).await;
+    client.put("k", "v").await.unwrap();
+    let info = settled(&client).await;
+    as_on_the_map(&cluster, &info).await;
+    let from = (1..=5).find(|number| info.placement.hosts(id(*number), shard)).unwrap();
+    let to = (1..=5).find(|number| !info.placement.hosts(id(*number), shard)).unwrap();
+    let node = cluster.servers[from as usize - 1].as_ref().unwrap().node();
+    let failure = || node.shard_status(shard).and_then(|status| status.failed).unwrap_or_default();
+
+    // A file cannot be deleted or opened as a directory, even by root.
+    let directory = cluster.directory(from as usize - 1).join("shard-0");
+    std::fs::rename(&directory, directory.with_extension("aside")).unwrap();
+    std::fs::write(&directory, "").unwrap();
+    client.admin().move_replica(shard, Some(id(from)), id(to)).await.unwrap();
+    settled(&client).await;
+    until("the deletion fails", async || failure().contains("cannot be deleted")).await;
+
+    client.admin().move_replica(shard, Some(id(to)), id(from)).await.unwrap();
+    until("the node tries to open it", async || failure().starts_with("unavailable")).await;
+    std::fs::remove_file(&directory).unwrap();
+    assert!(settled(&client).await.placement.hosts(id(from), shard));
+    client.close().await;
+    cluster.stop().await;
 }
