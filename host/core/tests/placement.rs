@@ -124,6 +124,24 @@ fn destination_that_may_be_a_voter_is_not_dropped() {
     assert!(placement.has_removed(id(2)));
 }
 
+#[test]
+fn lost_destination_that_never_voted_does_not_block_the_removal_of_the_next() {
+    let shard = ShardId::new(0);
+    let mut placement = cluster(7, 1, 1);
+    for node in [1, 2] {
+        placement.change(&remove(node, false), &all(&placement)).unwrap();
+    }
+    assert_eq!(placement.shards[0].now, [id(1), id(2)]);
+    assert_eq!(placement.shards[0].target, [id(3)]);
+
+    // Only the group knows whether n2 became a voter.
+    let running = alive(&[1, 4, 5, 6, 7]);
+    assert_eq!(placement.groups_to_probe(id(3), false, &running), [shard]);
+    let refused = placement.change_probed(&remove(3, false), &running, &[shard].into());
+    assert!(matches!(refused, Err(PlacementError::NoMajority { .. })), "{refused:?}");
+    assert_eq!(members_after(placement, &[2, 3], false), alive(&[4, 5, 6, 7]));
+}
+
 const S1: ShardId = ShardId::new(1);
 
 fn reshard(placement: &mut Placement, shards: u16) {

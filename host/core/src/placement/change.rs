@@ -337,7 +337,9 @@ impl Placement {
             if !old.all().contains(&node) || new.generation != old.generation {
                 continue;
             }
-            if self.is_in_layout(shard) || is_injected(Bug::PinEmptyShard) {
+            let needs_quorum = self.is_in_layout(shard) || is_injected(Bug::PinEmptyShard);
+            let has_quorum = self.may_have_quorum(old, alive) && !stalled.contains(&shard);
+            if needs_quorum && !has_quorum {
                 majority(node, shard, &old.now, alive)?;
             }
             majority(node, shard, &new.target, alive)?;

@@ -39,7 +39,7 @@ impl Placement {
     ) -> Vec<ShardId> {
         let mut groups = vec![];
         for (shard, replicas) in self.groups().zip(&self.shards) {
-            if !replicas.all().contains(&node) || !has_majority(&replicas.now, alive) {
+            if !replicas.all().contains(&node) || !self.may_have_quorum(replicas, alive) {
                 continue;
             }
             // During a move, the group may have other voters than the map lists. A running node
@@ -71,11 +71,19 @@ impl Placement {
         }
         for (at, shard) in self.groups().enumerate() {
             let replicas = &self.shards[at];
-            let has_quorum = has_majority(&replicas.now, alive) && !stalled.contains(&shard);
+            let has_quorum = self.may_have_quorum(replicas, alive) && !stalled.contains(&shard);
             if replicas.all().contains(&node) && !self.is_in_layout(shard) && !has_quorum {
                 self.replace_group(shard, node, alive);
             }
         }
+    }
+
+    /// False if the map shows that a group has no quorum. A lost node that is leaving does not
+    /// count, because the map also lists a removed destination that never became a voter.
+    pub(super) fn may_have_quorum(&self, replicas: &Replicas, alive: &BTreeSet<NodeId>) -> bool {
+        let mut voters = replicas.now.clone();
+        voters.retain(|node| alive.contains(node) || !self.is_leaving(*node));
+        has_majority(&voters, alive)
     }
 
     /// True if the target of `new` has too few replicas, where that of `old` had more.
