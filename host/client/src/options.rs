@@ -25,8 +25,9 @@ pub struct Options {
     /// and their timeout starts when they are sent.
     pub timeout: Duration,
     /// Timeout of the first attempt at one node. The default is 5 s. The timeout doubles after each
-    /// attempt that times out. An upload, which is compiled first, gets at least 45 s. A request
-    /// of 32 KiB or more is not sent again while its node is alive and has a quorum.
+    /// attempt that times out. An upload, which is compiled first, gets at least 45 s, and the
+    /// removal of a node gets at least 12 s. A request of 32 KiB or more is not sent again while
+    /// its node is alive and has a quorum.
     pub attempt_timeout: Duration,
 }
 

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_client::{Client, ErrorKind, KeyRange, ScanOptions, WatchFrom, WatchOptions};
+use aspen_client::{Client, ErrorKind, KeyRange, Options, ScanOptions, WatchFrom, WatchOptions};
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{Placement, PlacementChange, ReshardPhase};
 use aspen_net::{Handler, Purpose};
@@ -168,5 +168,20 @@ async fn removing_the_lost_node_of_a_target_cancels_the_growth() {
     remove(&cluster, &client, 2).await;
     until("the job is undone", async || phase(&cluster) == Some(ReshardPhase::Canceled)).await;
     assert_filled(&client, "first").await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removal_that_waits_for_a_lost_node_is_not_sent_again() {
+    let (mut cluster, client) = start(3, 1).await;
+    reshard(&cluster, &client, 2).await;
+    assert_eq!(map(&cluster).shards[1].now, [NodeId::new(2)]);
+    cluster.stop_node(1).await;
+    let options = Options::default().attempt_timeout(Duration::from_millis(200));
+    let impatient = cluster.client_with(options).await;
+
+    // After a second attempt, the refusal would be reported as an unknown outcome.
+    let refused = impatient.admin().remove_node(NodeId::new(2)).await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::FailedPrecondition, "{refused}");
     cluster.stop().await;
 }

@@ -9,15 +9,20 @@ use std::time::Duration;
 use aspen_core::ids::{Caller, Name, NodeId, ShardId};
 use aspen_core::placement::PlacementChange;
 use aspen_net::{PeerAddr, PeerId, Secret};
-use aspen_protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, request};
+use aspen_protocol::{ClusterInfo, JoinProof, PROTOCOL_VERSION, Request, request};
 use futures::future::join_all;
 use tokio::time::sleep;
 
 use crate::error::Error;
 use crate::handles::Admin;
+use crate::link::reply_to;
 
 /// Interval at which a waiting client polls the placement map.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The least timeout of a node's removal. The leader first waits up to 2 s for the nodes, and up to
+/// 6 s for the groups. A retry in that time would find the node gone, or hide a refusal.
+const REMOVAL_TIMEOUT_MIN: Duration = Duration::from_secs(12);
 
 impl Admin<'_> {
     /// Adds the node at `address` and returns its id. Under-replicated shards get a replica on the
@@ -87,7 +92,7 @@ impl Admin<'_> {
     /// # Errors
     /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.
     pub async fn remove_node(self, node: NodeId) -> Result<(), Error> {
-        self.place(PlacementChange::RemoveNode { node, force: false }).await.map(|_| ())
+        self.send_removal(PlacementChange::RemoveNode { node, force: false }).await
     }
 
     /// Like [`Self::remove_node`], but proceeds even if the removal reduces fault tolerance. Each
@@ -96,7 +101,18 @@ impl Admin<'_> {
     /// # Errors
     /// `NotFound` if the node does not exist; `FailedPrecondition` if the change is not safe.
     pub async fn force_remove_node(self, node: NodeId) -> Result<(), Error> {
-        self.place(PlacementChange::RemoveNode { node, force: true }).await.map(|_| ())
+        self.send_removal(PlacementChange::RemoveNode { node, force: true }).await
+    }
+
+    async fn send_removal(self, removal: PlacementChange) -> Result<(), Error> {
+        let link = self.client.link();
+        let route = (ShardId::SYSTEM, link.router().layout());
+        let request = Request::Place(removal);
+        let sent = link.send_to_leader(route, REMOVAL_TIMEOUT_MIN, &request).await;
+        let placed = sent.and_then(|delivery| reply_to::<PlacementChange>(delivery.response));
+        let (epoch, _) = placed.map_err(Error::in_reconfiguration)?;
+        link.observe_epoch(epoch);
+        Ok(())
     }
 
     /// Moves a shard's replica to the node `to`. If `from` is `None`, the source is the node with
