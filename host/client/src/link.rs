@@ -32,7 +32,9 @@ use aspen_core::sync::{Mutex, MutexGuard, RwLock};
 use aspen_net::limits::BULK_BYTES_MIN;
 use aspen_net::{Backoff, PeerAddr, Purpose, Transport};
 use aspen_protocol::batch::decode_responses;
-use aspen_protocol::{ClusterInfo, ErrorReply, Request, Response, Timed, TypedRequest, request};
+use aspen_protocol::{
+    ChangesFrom, ClusterInfo, ErrorReply, Request, Response, Timed, TypedRequest, request,
+};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -473,6 +475,16 @@ impl Link {
             }
             if let Some(shard) = target.shard() {
                 Box::pin(self.discover_new_members(shard)).await;
+
+                // A shard that a reshard has removed may have no quorum to reject the layout. Only
+                // that shard knows the outcome of a write that it may have received.
+                let router = self.router();
+                let is_removed =
+                    router.layout() > layout && shard != ShardId::SYSTEM && !router.has(shard);
+                let may_be_applied = *repeated && request.is_mutation();
+                if is_removed && !may_be_applied && !outlives_layout(request) {
+                    return Err(ErrorReply::WrongLayout { current: router.layout() }.into());
+                }
             }
         }
     }
@@ -540,6 +552,15 @@ impl Link {
 /// Extracts the reply to a request of type `R`. Any other response is a protocol error.
 pub fn reply_to<R: TypedRequest>(response: Response) -> Result<R::Reply, Error> {
     R::reply(response).ok_or_else(Error::protocol)
+}
+
+/// Returns true for a request that a shard still serves after a reshard has removed it.
+fn outlives_layout(request: &Request) -> bool {
+    match request {
+        Request::Resharding { .. } | Request::Verify { .. } | Request::ReleaseKeys { .. } => true,
+        Request::Changes(changes) => changes.from != ChangesFrom::Now,
+        _ => false,
+    }
 }
 
 /// Returns a reason that a node reported.

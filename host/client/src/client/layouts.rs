@@ -2,7 +2,8 @@
 //!
 //! An operation routes all of its requests by one layout, to which its client handle is *pinned*.
 //! If a shard rejects that layout, the operation starts again with the current one. Guarantees that
-//! a write is rerouted only after its shard has recorded that it will never be applied there.
+//! a write is rerouted only if its shard has not received it, or has recorded that it will never
+//! be applied there.
 
 use std::time::Duration;
 

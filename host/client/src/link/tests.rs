@@ -117,6 +117,30 @@ async fn node_that_has_missed_a_reshard_is_unavailable() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn request_leaves_a_removed_shard_that_is_unavailable_unless_it_may_be_applied() {
+    let shard = ShardId::new(1);
+    let read = Request::Time { shard };
+    let write = Request::Write { shard, request: None, command: Command::OpenSession };
+    let progress = Request::Resharding { shard, plan: None };
+    let refusing = 2;
+    let unresponsive = 60_000;
+    for (port, request, is_rerouted) in [
+        (refusing, &read, true),
+        (refusing, &write, true),
+        (refusing, &progress, false),
+        (unresponsive, &read, true),
+        (unresponsive, &write, false),
+    ] {
+        let (link, network) = link(&[port]);
+        network.failing.lock().push(refusing);
+        let router = ShardRouter::default().with_layout(LayoutId::new(1));
+        link.layouts.write().push(ShardLayout { router, ..ShardLayout::default() });
+        let sent = link.send_to_leader((shard, LayoutId::FIRST), Duration::ZERO, request).await;
+        assert_eq!(sent.err().unwrap().is_resharded(), is_rerouted, "{port}: {request:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn clients_spread_over_near_replicas_and_watch_the_leader_only_if_it_is_near() {
     for (target, leader, expected) in [
         (Target::Replica(SHARD), 1, vec![30, 33]),
