@@ -451,6 +451,7 @@ fn reshard_conditions(bug: Bug) -> Option<String> {
         | Bug::ReadWhenSealed
         | Bug::HistoryWhenSealed
         | Bug::HistoryBeforeSwitch
+        | Bug::SkipUndo
         | Bug::ReadWithoutLayout
         | Bug::RerouteWhenSealed
         | Bug::UnsealByTimer

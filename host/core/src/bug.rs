@@ -277,6 +277,8 @@ pub enum Bug {
     HistoryWhenSealed,
     /// A shard serves historical reads of times before it owned the keys.
     HistoryBeforeSwitch,
+    /// A historical read of a time before a reshard returns the state at the switch.
+    SkipUndo,
     /// A node serves a client's read without checking its layout.
     ReadWithoutLayout,
     /// A sealed shard sends a write to the new layout without looking it up in the session.
@@ -312,7 +314,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 144] = [
+    pub const ALL: [Bug; 145] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -441,6 +443,7 @@ impl Bug {
         Bug::ReadWhenSealed,
         Bug::HistoryWhenSealed,
         Bug::HistoryBeforeSwitch,
+        Bug::SkipUndo,
         Bug::ReadWithoutLayout,
         Bug::RerouteWhenSealed,
         Bug::UnsealByTimer,

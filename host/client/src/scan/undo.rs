@@ -17,6 +17,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::Revision;
 use aspen_core::key::{Key, KeyRange};
@@ -148,7 +149,7 @@ impl Undo {
             return Ok(());
         }
         for change in set.changes {
-            if self.records.contains_key(&change.key) {
+            if self.records.contains_key(&change.key) || is_injected(Bug::SkipUndo) {
                 continue;
             }
             let mut record = None;
