@@ -127,6 +127,7 @@ impl From<BackupError> for Failure {
     fn from(error: BackupError) -> Self {
         match error {
             BackupError::Request { source } => source.into(),
+            error if error.is_disk_full() => Failure::new(ErrorKind::ResourceExhausted, error),
             error => Failure::other(error),
         }
     }

@@ -125,7 +125,7 @@ pub enum BackupError {
 
 impl BackupError {
     /// Returns true if a write failed for lack of disk space.
-    pub(crate) fn is_disk_full(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         use std::io::ErrorKind::{QuotaExceeded, StorageFull};
         self.io_errors().any(|error| matches!(error.kind(), StorageFull | QuotaExceeded))
     }

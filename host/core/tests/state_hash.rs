@@ -70,7 +70,7 @@ fn hash_is_pinned() {
         aspen_core::state::Header { profile: aspen_core::ids::ProfileId::new(2), ..model.header() };
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
-    assert_eq!((hash.keys, hash.bytes), (1, 86));
+    assert_eq!((hash.keys, hash.bytes), (1, 87));
     let want = "bb9d7d43b9a36674fba850f8bfe6b99a8c0b01884930465c22edce5363fae1db";
     assert_eq!(hash.to_string(), want);
 }

@@ -32,8 +32,9 @@ pub struct Disk {
     pub budget: Option<u32>,
     powered: u32,
     pub syncs: u32,
-    /// Makes the next sync fail. As on Linux, its writes stay readable and are never retried.
-    fails_sync: bool,
+    /// The value of `syncs` at which one fails. As on Linux, its writes stay readable and are never
+    /// retried.
+    failing_sync: Option<u32>,
 }
 
 #[derive(Debug)]
@@ -236,7 +237,7 @@ impl redb::StorageBackend for Power {
 
     fn sync_data(&self) -> Result<(), redb::BackendError> {
         let has_failed = self.with(1, |disk| {
-            let has_failed = std::mem::take(&mut disk.fails_sync);
+            let has_failed = disk.failing_sync == Some(disk.syncs);
             for change in std::mem::take(&mut disk.unsynced) {
                 match change {
                     Change::Length(len) => resize(&mut disk.durable, len),
@@ -349,29 +350,43 @@ fn storage_log_rejects_writes_on_a_full_disk_and_recovers_once_space_is_freed() 
 /// Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020.
 #[test]
 fn storage_log_survives_a_reboot_after_resuming_from_a_failed_sync() {
-    run(async {
+    // A large append syncs its segment several times. Each of these syncs fails in one round.
+    let mut resumed = 0;
+    for skipped in 0.. {
         let disks = Disks::default();
         let entries: Vec<_> = (1..=3).map(|index| entry(1, index, 300_000)).collect();
-        let log = disks.open();
-        let mut shard = log.shard(SHARD);
-        append(&mut shard, entries[..1].to_vec()).await.await.unwrap().unwrap();
-        disks.log.lock().fails_sync = true;
-        append(&mut shard, entries[1..2].to_vec()).await.await.unwrap().unwrap_err();
-        drop(shard);
-        log.close().await.unwrap_err();
+        let has_failed = run(async {
+            let log = disks.open();
+            let mut shard = log.shard(SHARD);
+            append(&mut shard, entries[..1].to_vec()).await.await.unwrap().unwrap();
+            let syncs = disks.log.lock().syncs;
+            disks.log.lock().failing_sync = Some(syncs + skipped);
+            let appended = append(&mut shard, entries[1..2].to_vec()).await.await.unwrap();
+            disks.log.lock().failing_sync = None;
+            drop(shard);
+            assert_eq!(log.close().await.is_err(), appended.is_err());
+            appended.is_err()
+        });
+        if !has_failed {
+            break;
+        }
 
-        // The node restarts, and finds the unacknowledged entry in the page cache.
-        let log = disks.open();
-        let mut shard = log.shard(SHARD);
-        assert_eq!(shard.last(), Some(log_id(1, 2)));
-        append(&mut shard, entries[2..].to_vec()).await.await.unwrap().unwrap();
-        drop(shard);
-        log.close().await.unwrap();
+        run(async {
+            // The node restarts, and may find the unacknowledged entry in the page cache.
+            let log = disks.open();
+            let mut shard = log.shard(SHARD);
+            let found = shard.last().unwrap().index as usize;
+            resumed += usize::from(found == 2);
+            append(&mut shard, entries[found..].to_vec()).await.await.unwrap().unwrap();
+            drop(shard);
+            log.close().await.unwrap();
 
-        disks.crash(&mut SmallRng::seed_from_u64(0));
-        let kept = disks.open().shard(SHARD).try_get_log_entries(..).await.unwrap();
-        assert!(kept == entries, "acknowledged entries were lost");
-    });
+            disks.crash(&mut SmallRng::seed_from_u64(0));
+            let kept = disks.open().shard(SHARD).try_get_log_entries(..).await.unwrap();
+            assert!(kept == entries, "acknowledged entries were lost after sync {skipped} failed");
+        });
+    }
+    assert!(resumed > 0, "no round resumed from the page cache");
 }
 
 /// Group commit: appends from all shards queue while the writer is busy, then share one fsync.

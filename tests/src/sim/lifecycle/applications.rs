@@ -358,7 +358,7 @@ fn versions(set: &ChangeSet) -> Vec<(String, Version)> {
     versions
 }
 
-/// Returns true if the manual tells an application of this kind to expect the error.
+/// Returns true if the manual lists the error for an application of this kind.
 fn is_expected(kind: StateKind, error: &Error) -> bool {
     let is_resharding = error.is_resharded();
     match error.kind() {

@@ -40,7 +40,7 @@ struct Promise<'a> {
     cut: &'a dyn Fn(&str) -> Option<Cut>,
     /// True if every transaction is kept or lost as a whole.
     is_consistent: bool,
-    /// True if the report tells the operator to repair the table's indexes.
+    /// True if the report requires a repair of the table's indexes.
     needs_repair: bool,
 }
 

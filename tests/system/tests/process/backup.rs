@@ -315,7 +315,7 @@ fn process_backup_reports_a_full_disk_and_resumes() {
     let (filler, backup) = (disk.path().join("filler"), disk.path().join("backup"));
     std::fs::write(&filler, vec![1; 2_000_000]).unwrap();
     let (code, output, errors) = node.run(&["backup", path(&backup)]);
-    assert!(code == 1 && output.is_empty() && errors.contains("No space left"), "{errors}");
+    assert!(code == 10 && output.is_empty() && errors.contains("No space left"), "{errors}");
     assert!(errors.contains(path(&backup)), "it names the file: {errors}");
     std::fs::remove_file(&filler).unwrap();
     assert!(node.ok(&["backup", path(&backup)]).starts_with("saved: 10000 keys, "));
@@ -323,7 +323,7 @@ fn process_backup_reports_a_full_disk_and_resumes() {
     let data = disk.path().join("node");
     let (code, _, errors) =
         run(disk.path(), &["backup", "restore", path(&backup), "--data", path(&data)]);
-    assert!(code == 1 && errors.contains("No space left"), "{errors}");
+    assert!(code == 10 && errors.contains("No space left"), "{errors}");
     let (code, _, errors) = run(disk.path(), &["node", "--data", path(&data)]);
     assert!(code == 1, "a partial restore must not serve: {errors}");
     disk.resize(256);
@@ -333,7 +333,7 @@ fn process_backup_reports_a_full_disk_and_resumes() {
     std::fs::write(node.file("keys.json"), node.run(&["data", "export"]).1).unwrap();
     node.fails(
         &format!("data import {} --shards 1 --data {}", node.file("keys.json"), path(&data)),
-        1,
+        10,
         "free disk space",
     );
     ok(directory.path(), &["backup", "check", path(&backup)]);

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use aspen_client::tables::{Field, Schema, Type};
 use aspen_client::{FirstRun, QuotaLimit};
 use aspen_tables::guest::Operation;
+use aspen_testbed::wait_for;
 use aspen_tests::tables::{
     INDEXES, ITEM, args, audit, component, execute, key, row, schema, stalled_job,
 };
@@ -60,7 +61,10 @@ fn process_migration_survives_its_client_a_crash_and_a_restore() {
     client.wait().unwrap();
     let node = node.crash();
     assert!(node.does("table list").ends_with("migrating to version 2"));
-    assert!(node.does("table jobs").contains("copying (retrying)"));
+    // The job restarts with a smaller chunk. If that one can be copied, the error is cleared
+    // briefly.
+    wait_for("the job's retry", || Ok(node.does("table jobs").contains("copying (retrying)")))
+        .unwrap();
     assert!(node.does("cluster doctor").contains("job 2 (deploy item with table item): copying"));
     node.fails("data export", 1, "the schema of table item is changing");
     let backup = node.file("backup");
