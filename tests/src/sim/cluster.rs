@@ -197,8 +197,10 @@ impl SimCluster {
     }
 
     /// Returns a handle for running tasks that end with the machine's process.
-    pub fn machine(&self, number: u8) -> &NodeHandle {
-        &self.machines[&number].handle
+    pub fn machine(&self, number: u8) -> NodeHandle {
+        // A handle from before a restart would spawn tasks that are killed at once.
+        let id = self.machines[&number].handle.id();
+        Handle::current().get_node(id).expect("machines are never deleted")
     }
 
     /// Starts a new cluster of one node. No machine may have a node.

@@ -25,6 +25,7 @@ use super::applications::{Application, Progress};
 use super::flood::flood;
 use super::machines::Machines;
 use super::model::{Cut, Model};
+use super::restore::Origin;
 use crate::lifecycle::{Action, StateKind};
 use crate::sim::addresses::{client_address, node_address, socket_of};
 use crate::sim::cluster::SimCluster;
@@ -59,6 +60,8 @@ pub struct Operator {
     pub progress: Progress,
     /// The current cluster's latest full backup, and which writes it has.
     pub backup: Rc<RefCell<Option<(Files, Cut)>>>,
+    /// The full backup that was restored last.
+    pub origin: Option<Origin>,
     /// The current cluster's continuous backup.
     pub follower: Option<(Files, JoinHandle<()>)>,
     /// The sockets of the administrator, the applications and the tenant.
@@ -96,6 +99,7 @@ impl Operator {
             client,
             progress: Progress::default(),
             backup: Rc::default(),
+            origin: None,
             follower: None,
             sockets,
             applications: vec![],

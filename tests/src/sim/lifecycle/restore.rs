@@ -50,6 +50,12 @@ impl<'a> Promise<'a> {
     }
 }
 
+/// The backup from which the current cluster was restored, and the values that it had.
+pub struct Origin {
+    files: Files,
+    values: Values,
+}
+
 impl Operator {
     pub fn back_up(&mut self) {
         let files = self.new_directory("backup");
@@ -89,6 +95,18 @@ impl Operator {
     }
 
     pub async fn restore_backup(&mut self, variant: u8) -> Result<(), Declined> {
+        if variant % 4 == 1
+            && let Some(origin) = self.origin.take()
+        {
+            // A second restore of one backup must not repeat the IDs of the first.
+            self.stop_cluster().await;
+            self.model.restart_from(origin.values.clone());
+            let promise = Promise::of_backup(&|_| Some(Cut::ALL));
+            self.replace_cluster(&origin.files, None, variant, promise).await;
+            self.origin = Some(origin);
+            return Ok(());
+        }
+
         let latest = self.backup.borrow().clone();
         let (files, cut) = match latest {
             Some(latest) => latest,
@@ -104,7 +122,9 @@ impl Operator {
             }
         };
         self.stop_cluster().await;
-        self.replace_cluster(&files, None, variant, Promise::of_backup(&|_| Some(cut))).await;
+        let values =
+            self.replace_cluster(&files, None, variant, Promise::of_backup(&|_| Some(cut))).await;
+        self.origin = Some(Origin { files, values });
         Ok(())
     }
 
@@ -201,14 +221,14 @@ impl Operator {
         self.backup.take();
     }
 
-    /// Restores `files` into a new cluster, checks it, and continues on it.
+    /// Restores `files` into a new cluster, checks it, and continues on it. Returns its values.
     async fn replace_cluster(
         &mut self,
         files: &Files,
         to: Option<Timestamp>,
         variant: u8,
         promise: Promise<'_>,
-    ) {
+    ) -> Values {
         let what = promise.what;
         backup::check(files, drop).unwrap_or_else(|error| panic!("{what}: check: {error}"));
         let point = Restorable::find(files, to).unwrap_or_else(|error| panic!("{what}: {error}"));
@@ -233,7 +253,7 @@ impl Operator {
         });
         let torn = torn_pairs(&found);
         assert!(torn.is_empty() || !promise.is_consistent, "{what}: {torn:?} are torn");
-        self.model.restart_from(found);
+        self.model.restart_from(found.clone());
         for [first, second] in &torn {
             // The report has warned of partial transactions, so the application repairs them.
             let delete = || client.transaction().delete(first).delete(second).commit();
@@ -247,6 +267,7 @@ impl Operator {
             self.add_node().await.unwrap_or_else(|it| panic!("{what}: a join fails: {}", it.0));
         }
         self.start_applications();
+        found
     }
 
     /// Does what `aspen backup restore --paused` does, and starts the node.
