@@ -119,24 +119,26 @@ impl Simulator {
 fn simulation_is_deterministic_for_a_seed() {
     let simulator = Simulator::build();
     let directory = scratch().unwrap();
-    let trace = |seed: u64, name: &str| {
+    let trace = |seed: u64, args: &str, name: &str| {
         let path = directory.path().join(name);
         let mut command = Command::new(SIM);
         command.args(["run", "--brief", "--components"]).arg(&simulator.components);
-        command.arg("--trace").arg(&path).arg(seed.to_string());
+        command.arg("--trace").arg(&path).args(args.split_whitespace()).arg(seed.to_string());
         assert!(command.status().unwrap().success(), "seed {seed}");
         fs::read_to_string(path).unwrap()
     };
     let mut hashes = BTreeSet::new();
-    for seed in [1, 2, 3, 7] {
-        let (first, again) = (trace(seed, "first"), trace(seed, "again"));
+    // The last run overflows the record cache, and includes a restore.
+    let lifecycle = "--scenario lifecycle --steps migrate:0+500,restore:0+500,recover:1+0";
+    for (seed, args) in [(1, ""), (2, ""), (3, ""), (7, ""), (1, lifecycle)] {
+        let (first, again) = (trace(seed, args, "first"), trace(seed, args, "again"));
         if let Some((a, b)) = first.lines().zip(again.lines()).find(|(a, b)| a != b) {
             panic!("seed {seed} is not deterministic; first difference:\n{a}\n{b}");
         }
         assert_eq!(first.len(), again.len());
         hashes.insert(seahash::hash(first.as_bytes()));
     }
-    assert_eq!(hashes.len(), 4, "other seeds do otherwise");
+    assert_eq!(hashes.len(), 5, "other seeds do otherwise");
 }
 
 #[test]

@@ -19,6 +19,13 @@ use quick_cache::sync::Cache;
 /// Memory overhead of a record in the record cache, in addition to its key and value.
 const CACHED_RECORD_OVERHEAD_BYTES: usize = 160;
 
+#[cfg(not(madsim))]
+type KeyHasher = foldhash::quality::RandomState;
+
+/// The hash affects which records are evicted, and foldhash seeds it from memory addresses.
+#[cfg(madsim)]
+type KeyHasher = foldhash::quality::FixedState;
+
 /// A handle to the records of one state in a node's cache. Clones see the same records.
 #[derive(Clone)]
 pub struct RecordCache {
@@ -27,7 +34,7 @@ pub struct RecordCache {
 }
 
 struct SharedCache {
-    records: Cache<(u64, Key), Record, RecordBytes, foldhash::quality::RandomState>,
+    records: Cache<(u64, Key), Record, RecordBytes, KeyHasher>,
     next_state: AtomicU64,
 }
 
