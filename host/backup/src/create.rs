@@ -101,7 +101,8 @@ async fn create_routed(
             }
         }
     }
-    if has_history {
+    // Without a fallback, a disabled change log is an error too.
+    if has_history || fallback == Fallback::None {
         let manifest = begin(client, &files, cluster, true).await?;
         match finish(client, &files, manifest, rate, progress).await {
             Err(error) if fallback == Fallback::SnapshotRead && is_history_unavailable(&error) => {}
