@@ -43,7 +43,8 @@ impl RebuiltCatalog {
         for quota in resident.quotas.iter() {
             items.push(CatalogItem::Quota(quota.prefix.clone(), quota.limit));
         }
-        Ok(Self { version: header.catalog, time: header.clock, items, tables, jobs: vec![] })
+        let version = header.catalog.max(CatalogVersion::EMPTY.next());
+        Ok(Self { version, time: header.clock, items, tables, jobs: vec![] })
     }
 
     /// Adds a job of the surviving state of shard 0, which has the descriptors `outdated`.

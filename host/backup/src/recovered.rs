@@ -83,7 +83,9 @@ fn save_catalog(
     listed: &mut Metadata,
 ) -> Result<CatalogRecords, BackupError> {
     let is_consistent = recovered.is_consistent();
-    let Some(newest) = recovered.shards.iter_mut().max_by_key(|shard| shard.catalog_rank()) else {
+    let tables = recovered.tables.clone();
+    let sources = recovered.catalog_sources();
+    let Some(newest) = sources.into_iter().max_by_key(|shard| shard.catalog_rank()) else {
         return Ok(CatalogRecords::Rebuilt(BTreeMap::new()));
     };
     let header = newest.state.header();
@@ -96,11 +98,11 @@ fn save_catalog(
         let replaced = jobs.into_iter().map(|job| interrupted(job).to_record());
         return Ok(CatalogRecords::Original(replaced.collect()));
     }
-    if header.installed_catalog(newest.shard) == CatalogVersion::EMPTY {
+    // A reshard's target can have the descriptors of its tables before it has the catalog.
+    if header.installed_catalog(newest.shard) == CatalogVersion::EMPTY && tables.is_empty() {
         return Ok(CatalogRecords::Rebuilt(BTreeMap::new()));
     }
 
-    let tables = recovered.tables.clone();
     let mut catalog = read(newest, files, |view, resident| {
         RebuiltCatalog::read(view, resident, &header, tables).map_err(unreadable(files))
     })?;

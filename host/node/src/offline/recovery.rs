@@ -143,7 +143,7 @@ pub async fn recover(
     let mut recovered = Recovered {
         cluster,
         router,
-        tables: latest_tables(&shards),
+        tables: BTreeMap::new(),
         shards,
         last_revision: headers.iter().map(|header| header.revision).max().unwrap_or_default(),
         last_lease: headers.iter().map(|header| header.last_lease).max().unwrap_or_default(),
@@ -157,6 +157,7 @@ pub async fn recover(
         leftovers,
         lost_rows: BTreeMap::new(),
     };
+    recovered.tables = latest_tables(recovered.catalog_sources());
     let lost_rows = records::count_lost_rows(&mut recovered);
     recovered.lost_rows = lost_rows.boxed().context(RaftSnafu { what: "cannot read a table" })?;
     Ok(recovered)
@@ -177,7 +178,17 @@ impl Recovered {
 
     /// Returns the latest entry time of the recovered shards.
     pub fn time(&self) -> Timestamp {
-        self.shards.iter().map(|replica| replica.state.header().clock).max().unwrap_or_default()
+        let replicas = if self.shards.is_empty() { &self.leftovers } else { &self.shards };
+        replicas.iter().map(|replica| replica.state.header().clock).max().unwrap_or_default()
+    }
+
+    /// Returns the replicas from which the catalog is recovered. If only the copies of a reshard
+    /// survive, their shards have the tables that make those copies readable.
+    pub fn catalog_sources(&mut self) -> Vec<&mut RecoveredShard> {
+        if self.shards.is_empty() {
+            return self.leftovers.iter_mut().filter(|replica| !replica.is_restoring).collect();
+        }
+        self.shards.iter_mut().collect()
     }
 
     fn coverage_of(&self, shard: ShardId) -> Coverage {
@@ -236,8 +247,7 @@ fn committed_layouts(system: &mut RecoveredShard) -> io::Result<Vec<ShardLayout>
 }
 
 /// Returns each table's descriptor from the latest catalog that has a valid one.
-fn latest_tables(shards: &[RecoveredShard]) -> BTreeMap<String, Descriptor> {
-    let mut replicas: Vec<_> = shards.iter().collect();
+fn latest_tables(mut replicas: Vec<&mut RecoveredShard>) -> BTreeMap<String, Descriptor> {
     replicas.sort_by_key(|replica| replica.catalog_rank());
     let mut tables = BTreeMap::new();
     for replica in replicas {

@@ -115,7 +115,10 @@ impl<'a> RecoveredRecords<'a> {
     pub fn next_item(&mut self) -> io::Result<Option<Item>> {
         while let Some((key, Found { mut record, lease, is_lost })) = self.next_found()? {
             let shard = self.recovered.router.shard(key.as_bytes());
-            if is_lost || (!self.is_consistent && is_foreign_descriptor(&key, shard)) {
+            // A restore builds the descriptors and the copies of its own layout.
+            let is_derived = is_foreign_descriptor(&key, shard)
+                || layout::original_key(key.as_bytes()).is_some();
+            if is_lost || (!self.is_consistent && is_derived) {
                 continue;
             }
             record.lease = lease.map_or(LeaseId::NONE, |lease| self.leases.attach(shard, lease));
@@ -221,9 +224,12 @@ impl<'a> RecoveredRecords<'a> {
         if !table.replicated || self.recovered.missing().is_empty() {
             return Ok(());
         }
-        let Recovered { shards, owners, .. } = &mut *self.recovered;
-        let settled =
-            shards.iter_mut().filter(|replica| is_settled(table, replica.tables.get(&table.name)));
+        let Recovered { shards, leftovers, owners, .. } = &mut *self.recovered;
+        // The copy of a reshard's target may be incomplete, so it is the last resort.
+        let replicas = if shards.is_empty() { leftovers } else { shards };
+        let settled = replicas
+            .iter_mut()
+            .filter(|replica| is_settled(table, replica.tables.get(&table.name)));
         let Some(replica) = settled.max_by_key(|replica| (replica.is_complete, replica.time))
         else {
             return Ok(());
@@ -233,7 +239,7 @@ impl<'a> RecoveredRecords<'a> {
         let range = KeyRange::prefix(layout::prefix(&table.name, &copy));
         let pending = &mut self.pending;
         let scanned = replica.state.read(|view, _| {
-            view.scan(&range, false, &mut |copy, record| {
+            view.scan_stored(&range, false, &mut |copy, record| {
                 if let Some(original) = layout::original_key(copy)
                     && owners.of_key(&original).is_none()
                     && let Ok(key) = Key::new(&original)
