@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::limits::{JOURNAL_BYTES, STATE_WASTE_BYTES_MAX};
+use crate::limits::{CHECKPOINT_BYTES, JOURNAL_BYTES, STATE_WASTE_BYTES_MAX};
 
 /// Minimum free disk space that must remain after a state file is copied. This leaves space for
 /// the log and small flushes. It does not cover a full flush of a large state.
@@ -17,7 +17,7 @@ const COPY_FREE_BYTES_MIN: u64 = 64 << 20;
 /// size divided by this.
 const SMALL_DISK_DIVISOR: u64 = 32;
 
-/// Replaces [`STATE_WASTE_BYTES_MAX`] under the space alarm.
+/// Replaces [`STATE_WASTE_BYTES_MAX`] and [`CHECKPOINT_BYTES`] under the space alarm.
 const ALARM_WASTE_BYTES_MAX: u64 = 256 << 10;
 
 /// Under the space alarm, a state file or snapshot is rewritten if that reclaims the size of its
@@ -123,6 +123,15 @@ impl SpaceBudget {
     /// Returns true if a step has been deferred since the last call.
     pub fn take_deferred(&self) -> bool {
         self.has_deferred.swap(false, Ordering::Relaxed)
+    }
+
+    /// Returns the growth of a state's write-ahead log at which a flush checkpoints it.
+    pub(crate) fn wal_growth_max(&self) -> u64 {
+        if self.is_alarmed.load(Ordering::Relaxed) {
+            ALARM_WASTE_BYTES_MAX
+        } else {
+            CHECKPOINT_BYTES
+        }
     }
 
     /// Returns the unused space above which a file with `used` bytes of data is rewritten.

@@ -109,6 +109,12 @@ impl OpenViews {
         owned.into_iter().for_each(|view| self.close(view));
     }
 
+    /// Closes the views that are open now.
+    pub fn close_all(&self) {
+        let open: Vec<ViewId> = self.inner().views.keys().copied().collect();
+        open.into_iter().for_each(|view| self.close(view));
+    }
+
     /// Closes a view.
     pub fn close(&self, view: ViewId) {
         let open = self.inner().views.remove(&view);

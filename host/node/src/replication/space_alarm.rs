@@ -40,6 +40,7 @@ pub async fn monitor_space(node: Weak<LocalNode>) {
     let mut work = PeriodicWork::new(node, SPACE_CHECK_INTERVAL).starting_now();
     while let Some(node) = work.next_pass().await {
         measure(&node);
+        close_costly_views(&node);
         let report = match node.disk_failure() {
             Some(_) => SpaceReport::Unconstrained,
             None => node.space.own_report(node.replicas().count()),
@@ -148,6 +149,20 @@ fn data_values(transact: &Transact) -> impl Iterator<Item = &Value> {
         }
         _ => None,
     })
+}
+
+/// Under the alarm, closes the views that keep the write-ahead logs from being truncated, once
+/// those logs have taken half of the slack. Their clients start again.
+fn close_costly_views(node: &LocalNode) {
+    let Some(slack) = node.space.alarm_slack() else { return };
+    let pinned: Vec<_> = node.replicas().filter(|replica| replica.views.count() > 0).collect();
+    let bytes: u64 = pinned.iter().map(|replica| replica.reader.wal_bytes()).sum();
+    if bytes > slack / 2
+        && let Some(largest) = pinned.iter().max_by_key(|replica| replica.reader.wal_bytes())
+    {
+        tracing::warn!("the disk is nearly full: closing the read views of {}", largest.id);
+        largest.views.close_all();
+    }
 }
 
 fn measure(node: &LocalNode) {

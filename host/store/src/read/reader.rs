@@ -159,6 +159,11 @@ impl StateReader {
         self.shared.file_bytes() + bytes.changes + bytes.expired
     }
 
+    /// Returns the size of the state's write-ahead log. An open view keeps it from being truncated.
+    pub fn wal_bytes(&self) -> u64 {
+        self.shared.wal_bytes()
+    }
+
     /// Returns the size of the pages in use in the state file, plus that of the change log.
     pub fn used_bytes(&self) -> u64 {
         let bytes = self.shared.state_bytes();

@@ -144,6 +144,12 @@ impl Shared {
         [path, log].iter().filter_map(|path| Some(std::fs::metadata(path).ok()?.len())).sum()
     }
 
+    /// Returns the size of the state's write-ahead log, or 0 if it is inaccessible.
+    pub fn wal_bytes(&self) -> u64 {
+        let log = files::with_suffix(&self.live.lock().file.path, "-wal");
+        std::fs::metadata(log).map_or(0, |file| file.len())
+    }
+
     /// Returns the disk usage as of the last flush.
     pub fn state_bytes(&self) -> StateBytes {
         self.live.lock().bytes

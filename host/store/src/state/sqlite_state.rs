@@ -36,8 +36,7 @@ use crate::files::{
     GrowingFile, remove, remove_database, sync_directory, sync_if_present, with_suffix, write_back,
 };
 use crate::limits::{
-    CHECKPOINT_BYTES, FLUSH_CHARGE_BYTES, PROGRESS_INSTRUCTIONS, STATE_LOCK_WAIT,
-    UNSYNCED_BYTES_MAX,
+    FLUSH_CHARGE_BYTES, PROGRESS_INSTRUCTIONS, STATE_LOCK_WAIT, UNSYNCED_BYTES_MAX,
 };
 use crate::memtable::{ChangeBatches, Memtables, RecordCache, merge, prefetch_value};
 use crate::space::DiskSpace;
@@ -123,8 +122,8 @@ pub struct SqliteState {
     /// The segments that snapshots need. Must be set before the first write.
     pub pins: SegmentPins,
     bytes: StateBytes,
-    /// Length of the write-ahead log at which the next checkpoint is due.
-    checkpoint_at: u64,
+    /// Length of the write-ahead log after the last checkpoint.
+    checkpointed_bytes: u64,
     /// True if the checkpoint marker says that the database needs its WAL.
     is_checkpointing: bool,
 }
@@ -153,7 +152,7 @@ impl SqliteState {
             spilled: vec![],
             pins: SegmentPins::default(),
             bytes: StateBytes::default(),
-            checkpoint_at: CHECKPOINT_BYTES,
+            checkpointed_bytes: 0,
             is_checkpointing: false,
         };
         state.measure()?;
@@ -176,8 +175,8 @@ impl SqliteState {
         let db = schema::open(&file.path).map_err(state_error("opening", &file.path))?;
         let old = (std::mem::replace(&mut self.db, db), self.handle.take());
         let old_path = std::mem::replace(&mut self.file, file).path;
-        (self.segments, self.checkpoint_at) =
-            (SegmentWriter::new(self.file.dir()), CHECKPOINT_BYTES);
+        self.segments = SegmentWriter::new(self.file.dir());
+        self.checkpointed_bytes = 0;
         self.is_checkpointing = false;
         Ok(Box::new(move || {
             drop(old);
@@ -365,7 +364,8 @@ impl SqliteState {
     }
 
     fn checkpoint_if_due(&mut self, throttle: &IoThrottle) -> Result<(), StoreError> {
-        if self.wal_bytes() < self.checkpoint_at || !self.can_checkpoint() {
+        let growth = self.wal_bytes().saturating_sub(self.checkpointed_bytes);
+        if growth < throttle.space().wal_growth_max() || !self.can_checkpoint() {
             return self.write_back_wal(throttle);
         }
         self.prepare_checkpoint(throttle)?;
@@ -426,7 +426,7 @@ impl SqliteState {
         crate::files::sim_files::database_synced(&self.file.path)
             .expect("cannot copy the simulated files");
         // Readers may have prevented the checkpoint from truncating the WAL.
-        self.checkpoint_at = self.wal_bytes() + CHECKPOINT_BYTES;
+        self.checkpointed_bytes = self.wal_bytes();
         Ok(())
     }
 

@@ -265,6 +265,21 @@ fn storage_reduced_retention_reclaims_most_of_a_small_change_log() {
 }
 
 #[test]
+fn storage_write_ahead_log_stays_small_under_the_space_alarm() {
+    let dir = tempfile::tempdir().unwrap();
+    run(async {
+        let (mut machine, reader) = open_state(dir.path());
+        reader.shared.throttle.space().set_alarm(true);
+        for index in 1..=30 {
+            let value = (index % 10).to_string().repeat(100_000);
+            apply(&mut machine, vec![put(index, None, "k", &value)]).await.unwrap();
+            machine.flush().await.unwrap();
+        }
+        assert!(reader.wal_bytes() < 1 << 20, "{}", reader.wal_bytes());
+    });
+}
+
+#[test]
 fn storage_snapshot_that_keeps_a_mostly_expired_segment_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
