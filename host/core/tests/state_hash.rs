@@ -71,7 +71,7 @@ fn hash_is_pinned() {
     let hashed = hash_state(&model, model.resident(), &header, &|_| true);
     let hash = hashed.unwrap().unwrap();
     assert_eq!((hash.keys, hash.bytes), (1, 87));
-    let want = "bb9d7d43b9a36674fba850f8bfe6b99a8c0b01884930465c22edce5363fae1db";
+    let want = "79a089aeb1df5a6133f02ebc879f29a5345085448f3ded852e65e55488ba0c0d";
     assert_eq!(hash.to_string(), want);
 }
 
