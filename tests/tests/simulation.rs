@@ -151,6 +151,23 @@ fn simulation_lifecycle_loses_no_data_and_ends_healthy() {
     Simulator::build().must_pass(&["--scenario lifecycle"], LIFECYCLE_SEEDS);
 }
 
+/// Shrunk sequences of the faults that the lifecycle test has found.
+#[test]
+fn simulation_lifecycle_regression_sequences_pass() {
+    let sequences = [
+        // Writes that replace values grew a state's write-ahead log until the disk was full.
+        "restore:122+1500,flood:225+1700,flood:9+6000",
+        // Recovery from the copies of a reshard kept rows without their table.
+        "recover:125+50,grow:64+1500,recover:194+500",
+        // Without a change log, a continuous backup had a base that was newer than its time.
+        "setretention:3+100,restoretotime:48+1500",
+    ];
+    let simulator = Simulator::build();
+    for steps in sequences {
+        simulator.must_pass(&["--scenario lifecycle --steps", steps], SCENARIO_SEEDS);
+    }
+}
+
 /// Regression tests for bugs that the simulator found. A seed's behavior changes whenever the
 /// simulator does, so each test specifies the faults that triggered the bug and runs twelve seeds.
 /// The comments below give the seeds that originally failed.

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, Error, FirstRun, Refusal, Val};
+use aspen_client::{Client, Error, FirstRun, KeyRange, ReadAt, Refusal, Val};
 use futures::future::join_all;
 use madsim::time::sleep;
 
@@ -47,6 +47,15 @@ pub async fn flood(client: &Client, variant: u8) -> Result<(), Error> {
         // A change holds the old value and the new one.
         Growth::Changes => 2 * PAGE_BYTES,
         Growth::Keys | Growth::Outcomes => PAGE_BYTES,
+    };
+
+    // An open view keeps the state's write-ahead log from being truncated.
+    let _view = if variant / 8 % 2 == 1 {
+        let view = client.snapshot(&[KeyRange::all()], ReadAt::Snapshot).await?;
+        view.get(PAGE).await?;
+        Some(view)
+    } else {
+        None
     };
 
     // The leaders learn of the alarm from their pings.

@@ -161,10 +161,11 @@ impl Machines {
     pub fn fill_disk(&mut self, number: u8) {
         let Some(node) = self.cluster.node(number) else { return };
         let space = node.space();
-        // A node that has just started has not measured its disk.
-        if space.total > 0 && !space.is_alarmed {
-            let excess = space.free.saturating_sub(space.reserve - (1 << 20));
-            *self.fillers.entry(number).or_default() += excess;
+        let free = DISK_BYTES - self.own_bytes(number);
+        // A node that has just started has not measured its disk, and a filler may be too recent.
+        if space.total > 0 && !space.is_alarmed && !self.fillers.contains_key(&number) {
+            let excess = free.saturating_sub(space.reserve - (1 << 20));
+            self.fillers.insert(number, excess);
         }
     }
 
@@ -327,10 +328,15 @@ impl Machines {
         }
     }
 
+    /// Returns the size of a machine's state files and log.
+    fn own_bytes(&self, number: u8) -> u64 {
+        directory_bytes(self.cluster.states(number)) + self.cluster.log_bytes(number)
+    }
+
     /// Updates the free space that a node sees, and checks its bounds.
     fn measure(&self, number: u8) {
         let states = self.cluster.states(number);
-        let own = directory_bytes(states) + self.cluster.log_bytes(number);
+        let own = self.own_bytes(number);
         let used = own + self.fillers.get(&number).copied().unwrap_or_default();
         assert!(used < DISK_BYTES, "space: n{number} has filled its disk, with {own} bytes");
         DiskSpace { total: DISK_BYTES, free: DISK_BYTES - used }.simulate(states);

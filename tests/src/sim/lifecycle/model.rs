@@ -20,6 +20,10 @@ use aspen_client::{Commit, Error, ErrorKind, LeaseId, Refusal, Timestamp};
 /// The most by which entry time differs from the clocks, which are exact in this test.
 const CLOCK_ERROR_MS: u64 = 100;
 
+/// How far a counter must be below the leases of another cluster. TTLs use the same counter, so
+/// most numbers are never seen, and a repeated range would rarely show as a repeated ID.
+const LEASE_DISTANCE_MIN: u64 = 100_000;
+
 /// The value of each register that has one.
 pub type Values = BTreeMap<String, String>;
 
@@ -199,10 +203,15 @@ impl Model {
     /// Records a newly granted lease.
     ///
     /// # Panics
-    /// Panics if any cluster of this run has granted its ID before. The holder of the earlier lease
-    /// could renew or revoke the new one.
+    /// Panics if any cluster of this run has granted its ID before, or one that its shard's counter
+    /// will soon reach. The holder of the earlier lease could renew or revoke the new one.
     pub fn granted(&self, lease: LeaseId) {
-        assert!(self.leases.borrow_mut().insert(lease), "ids: lease {lease} is granted twice");
+        let mut leases = self.leases.borrow_mut();
+        if let Some(earlier) = leases.range(lease..).next() {
+            let distance = earlier.get() - lease.get();
+            assert!(distance > LEASE_DISTANCE_MIN, "ids: lease {lease} follows lease {earlier}");
+        }
+        leases.insert(lease);
     }
 }
 

@@ -39,6 +39,9 @@ pub const SHARDS_MAX: u16 = 5;
 /// How long an action waits until it becomes possible. This outlasts any one fault.
 pub const ACTION_WAIT: Duration = Duration::from_secs(10);
 
+/// How long a flood may delay the next step.
+const FLOOD_WAIT: Duration = Duration::from_secs(30);
+
 /// The reason why an action is impossible in the current state. It then does not count as covered.
 pub struct Declined(pub String);
 
@@ -313,7 +316,15 @@ impl Operator {
             let number = self.pick_running(variant / 4).await?;
             self.machines.fill_disk(number);
         }
-        self.request("flood", async move |client| flood(&client, variant).await);
+        if variant / 4 % 2 == 0 {
+            self.request("flood", async move |client| flood(&client, variant).await);
+            return Ok(());
+        }
+
+        // The next steps often free the disk, so half of the floods run to their end first.
+        let client = self.client.clone();
+        let ended = self.machines.during(timeout(FLOOD_WAIT, flood(&client, variant))).await;
+        self.trace.event(format_args!("  flood: {ended:?}"));
         Ok(())
     }
 

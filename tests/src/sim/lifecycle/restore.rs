@@ -313,14 +313,23 @@ async fn create(client: &Client, files: &Files) -> Result<Cut, BackupError> {
 /// Takes the steps that the manual lists after a restore, and returns the data.
 async fn resume(client: &Client, promise: &Promise<'_>) -> Values {
     insist("resuming timers", || client.timers().unpause()).await;
-    for consumer in insist("listing consumers", || client.admin().paused_consumers()).await {
-        insist("resuming a consumer", || consumer.unpause(client)).await;
-    }
+    insist("resuming consumers", || resume_consumers(client)).await;
     if promise.needs_repair {
         insist("a repair of the table", || repair_table(client)).await;
     }
 
     insist("reading the data", || read_all(client)).await
+}
+
+/// Resumes the consumers that a restore has paused. Without a change log, they stay paused.
+pub async fn resume_consumers(client: &Client) -> Result<(), Error> {
+    let logs = client.admin().change_logs().await?;
+    if logs.iter().all(|(_, log)| log.retention.is_on()) {
+        for consumer in client.admin().paused_consumers().await? {
+            consumer.unpause(client).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn repair_table(client: &Client) -> Result<(), Error> {

@@ -16,6 +16,7 @@ use super::changes::{add_tenant, insist, set_retention, set_role};
 use super::flood::FLOOD;
 use super::model::{Cut, Values};
 use super::operator::Operator;
+use super::restore::resume_consumers;
 use crate::lifecycle::StateKind;
 use crate::sim::invariants::catalog::await_same_catalog;
 use crate::sim::invariants::replicas::stored_alike;
@@ -114,6 +115,7 @@ impl Operator {
         let model = &self.model.clone();
         let reset = async {
             insist("the retention", || set_retention(client, model, Retention::default())).await;
+            insist("resuming consumers", || resume_consumers(client)).await;
             insist("a role", || set_role(client, model, "write")).await;
             insist("a principal", || add_tenant(client, model, None)).await;
         };
