@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use aspen_client::Item;
 use aspen_core::ids::{CatalogVersion, LeaseId};
-use aspen_core::key::{Key, Kind, Value};
+use aspen_core::key::{Key, Kind, Value, is_consumer_key};
 use aspen_core::state::{Catalog, HeldComponents, Job, Resident};
 use aspen_core::view::{HostError, Record, View};
 use aspen_node::{Recovered, RecoveredShard};
@@ -53,6 +53,10 @@ pub fn save_recovered(
                 item.record.value = value.clone();
             }
         }
+        // No worker of a consumer outlives its cluster, and the TTL of its lease may be unknown.
+        if is_consumer_key(item.key.as_bytes()) && item.record.lease != LeaseId::NONE {
+            continue;
+        }
         let shard = router.shard(item.key.as_bytes());
         let bytes = copies[usize::from(shard.get())].add(&item)?;
         progress(Totals { keys: 1, bytes });
@@ -90,7 +94,10 @@ fn save_catalog(
     };
     let header = newest.state.header();
     read(newest, files, |view, _| save_components(view, files, listed))?;
-    if newest.shard == Catalog::SHARD {
+    // A reshard's target can have the descriptors of its tables before it has the catalog.
+    let has_only_tables =
+        header.installed_catalog(newest.shard) == CatalogVersion::EMPTY && !tables.is_empty();
+    if newest.shard == Catalog::SHARD && !has_only_tables {
         let mut jobs = vec![];
         if !is_consistent {
             jobs = read(newest, files, |view, _| Job::all(view).map_err(unreadable(files)))?;
@@ -98,8 +105,7 @@ fn save_catalog(
         let replaced = jobs.into_iter().map(|job| interrupted(job).to_record());
         return Ok(CatalogRecords::Original(replaced.collect()));
     }
-    // A reshard's target can have the descriptors of its tables before it has the catalog.
-    if header.installed_catalog(newest.shard) == CatalogVersion::EMPTY && tables.is_empty() {
+    if header.installed_catalog(newest.shard) == CatalogVersion::EMPTY && !has_only_tables {
         return Ok(CatalogRecords::Rebuilt(BTreeMap::new()));
     }
 

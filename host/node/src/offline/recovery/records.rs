@@ -181,6 +181,13 @@ impl<'a> RecoveredRecords<'a> {
                     continue;
                 }
 
+                // A reshard's target gets rows before their descriptor, without which nobody can
+                // read them. They would only keep the table from being created again.
+                let table_name = layout::split(key.as_bytes()).map(|(name, _)| name);
+                if owner.is_none() && table_name.is_some_and(|name| !tables.contains_key(name)) {
+                    continue;
+                }
+
                 let mut is_lost = false;
                 if !*is_consistent
                     && let Some((name, _)) = layout::split(key.as_bytes())
