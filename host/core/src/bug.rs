@@ -305,8 +305,6 @@ pub enum Bug {
     ReuseLeaseIds,
     /// A restarted node builds on file contents that a failed sync left only in the page cache.
     TrustPageCache,
-    /// Quorum-loss recovery switches to a new layout although a target lacks its copies.
-    RecoverHalfReshard,
     /// The space alarm does not count timers as growth.
     UncountedTimers,
     /// A shard outside the layout needs its quorum before one of its nodes can be removed.
@@ -314,7 +312,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 145] = [
+    pub const ALL: [Bug; 144] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -457,7 +455,6 @@ impl Bug {
         Bug::OutrunLearner,
         Bug::ReuseLeaseIds,
         Bug::TrustPageCache,
-        Bug::RecoverHalfReshard,
         Bug::UncountedTimers,
         Bug::PinEmptyShard,
     ];
