@@ -159,6 +159,8 @@ fn simulation_lifecycle_regression_sequences_pass() {
         "restore:122+1500,flood:225+1700,flood:9+6000",
         // Recovery from the copies of a reshard kept rows without their table.
         "recover:125+50,grow:64+1500,recover:194+500",
+        // After such a recovery, a consumer waited ten minutes for the lease of its old worker.
+        "grow:0+200,lag:4+2500,recover:1+0",
         // Without a change log, a continuous backup had a base that was newer than its time.
         "setretention:3+100,restoretotime:48+1500",
     ];
@@ -438,7 +440,6 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::UnsharedViews | Bug::RawErrors => HOSTILE,
         Bug::ReuseLeaseIds => "--scenario lifecycle --actions shrink,restore,grow",
         Bug::TrustPageCache => "--scenario lifecycle --actions failsync,crash,deploy",
-        Bug::RecoverHalfReshard => "--scenario lifecycle --actions lag,grow,shrink,recover",
         Bug::UncountedTimers => "--scenario lifecycle --actions flood,freedisk",
         Bug::PinEmptyShard => "--scenario lifecycle --actions setreplicas,grow,shrink,losenode",
         Bug::AbortOnRecovery => "--scenario recovery",

@@ -112,8 +112,8 @@ impl Floors {
     /// The minimum amount by which the counters are increased, in case the clock is wrong. etcd's
     /// manual recommends the same value.
     const JUMP: u64 = 1_000_000_000;
-    /// 2026-01-01, in milliseconds since 1970.
-    const EPOCH_MS: u64 = 1_767_225_600_000;
+    /// 2026-01-01, in milliseconds since 1970. The simulator's clock is in 2022, so it uses 2021.
+    const EPOCH_MS: u64 = if cfg!(madsim) { 1_609_459_200_000 } else { 1_767_225_600_000 };
     /// The rates at which the starting values grow with the clock. They exceed what any shard can
     /// sustain. Even so, revisions stay below 2^53 for 285 years, and lease numbers fit in 48 bits
     /// for 89 years.

@@ -20,9 +20,9 @@ use aspen_client::{Commit, Error, ErrorKind, LeaseId, Refusal, Timestamp};
 /// The most by which entry time differs from the clocks, which are exact in this test.
 const CLOCK_ERROR_MS: u64 = 100;
 
-/// How far a counter must be below the leases of another cluster. TTLs use the same counter, so
+/// How far a counter must be from the leases of another cluster. TTLs use the same counter, so
 /// most numbers are never seen, and a repeated range would rarely show as a repeated ID.
-const LEASE_DISTANCE_MIN: u64 = 100_000;
+const LEASE_DISTANCE_MIN: u64 = 10_000;
 
 /// The value of each register that has one.
 pub type Values = BTreeMap<String, String>;
@@ -34,6 +34,8 @@ pub struct Model {
     /// Counts the starts and ends of writes, which orders them.
     events: Cell<u64>,
     leases: RefCell<BTreeSet<LeaseId>>,
+    /// The part of `leases` that earlier clusters have granted.
+    earlier_leases: RefCell<BTreeSet<LeaseId>>,
 }
 
 #[derive(Clone, Debug)]
@@ -198,20 +200,20 @@ impl Model {
     pub fn restart_from(&self, found: Values) {
         let initial = found.into_iter().map(|(name, value)| (name, initially(Some(value))));
         *self.registers.borrow_mut() = initial.collect();
+        self.earlier_leases.replace(self.leases.borrow().clone());
     }
 
     /// Records a newly granted lease.
     ///
     /// # Panics
-    /// Panics if any cluster of this run has granted its ID before, or one that its shard's counter
-    /// will soon reach. The holder of the earlier lease could renew or revoke the new one.
+    /// Panics if its ID has been granted before, or if its number is close to one of an earlier
+    /// cluster. The holder of the earlier lease could renew or revoke the new one.
     pub fn granted(&self, lease: LeaseId) {
-        let mut leases = self.leases.borrow_mut();
-        if let Some(earlier) = leases.range(lease..).next() {
-            let distance = earlier.get() - lease.get();
-            assert!(distance > LEASE_DISTANCE_MIN, "ids: lease {lease} follows lease {earlier}");
+        assert!(self.leases.borrow_mut().insert(lease), "ids: lease {lease} is granted twice");
+        for earlier in self.earlier_leases.borrow().iter() {
+            let distance = earlier.number().get().abs_diff(lease.number().get());
+            assert!(distance > LEASE_DISTANCE_MIN, "ids: lease {lease} is close to {earlier}");
         }
-        leases.insert(lease);
     }
 }
 

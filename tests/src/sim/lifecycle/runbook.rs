@@ -30,6 +30,9 @@ const QUORUM_WAIT: Duration = Duration::from_secs(15);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Enough tags to reach nearly every shard.
+const LEASE_TAGS: u32 = 10;
+
 /// The number of nodes that the operator restores.
 const NODES: usize = 3;
 
@@ -118,6 +121,12 @@ impl Operator {
             insist("resuming consumers", || resume_consumers(client)).await;
             insist("a role", || set_role(client, model, "write")).await;
             insist("a principal", || add_tenant(client, model, None)).await;
+            // A shard that has just joined may not have granted a lease yet.
+            for tag in 0..LEASE_TAGS {
+                let key = format!("{{{tag}}}");
+                let grant = || client.leases().grant(&key, Duration::from_secs(5));
+                model.granted(insist("a lease", grant).await.id);
+            }
         };
         self.machines.during(reset).await;
 
