@@ -43,6 +43,9 @@ use super::upgrade::upgrade;
 use super::wide_area::{await_leaders, use_every_feature};
 use super::zones::{change_replica_count, lose_each_zone};
 
+/// How long the workloads may take to prepare, before any fault is injected.
+const SETUP_WAIT: Duration = Duration::from_secs(600);
+
 /// Runs `plan` with files in `directory`.
 pub async fn run(
     plan: Plan,
@@ -61,6 +64,11 @@ pub async fn run(
     if plan.wide_area.is_some() {
         await_leaders(&cluster).await;
     }
+    // The setup retries its requests, so it would wait forever if the leaders kept changing.
+    let deadline = madsim::task::spawn_local(async {
+        madsim::time::sleep(SETUP_WAIT).await;
+        panic!("liveness: the setup takes over {SETUP_WAIT:?}");
+    });
     let client = harness_client(&cluster, &plan).await;
     let site = Site::new(&cluster, &plan, components, &trace, 1);
     // Each lost datagram costs a timeout, so the setup of many shards could take most of the run.
@@ -70,6 +78,7 @@ pub async fn run(
     for workload in &plan.workloads {
         workload.prepare(&client, &site).await;
     }
+    deadline.abort();
     set_datagram_loss(&plan, plan.loss);
     let site = Site::new(&cluster, &plan, site.components, &trace, 1);
     trace.event("the clients start");
