@@ -121,8 +121,10 @@ pub enum StoreError {
     /// snapshot remains.
     #[snafu(display(
         "state of {shard} in {} cannot be recovered (last applied: {}): the log is purged through \
-         entry {} and no valid snapshot covers the gap; remove this node from the cluster, \
-         delete its data directory, and rejoin",
+         entry {} and no valid snapshot covers the gap; if reads from the disk are failing, repair \
+         it and restart the node; otherwise, if the other nodes have a quorum, remove this node \
+         from the cluster, delete its data directory, and rejoin; without them, keep the directory \
+         and restore a backup",
         dir.display(),
         applied.map_or("none".to_string(), |log_id| format!("entry {}", log_id.index)),
         purged.index
@@ -202,9 +204,15 @@ pub fn is_disk_full(reason: &str) -> bool {
 /// Returns true if a failure message indicates that a file operation failed for a reason other than
 /// a full disk. The operation may succeed later, unlike one that met corrupt or unsupported data.
 pub fn is_io_error(reason: &str) -> bool {
-    // The last three are SQLite's texts for SQLITE_IOERR, SQLITE_CANTOPEN and SQLITE_READONLY.
-    let signs =
-        ["(os error ", "disk I/O error", "unable to open database file", "readonly database"];
+    let signs = [
+        "(os error ",
+        // redb, for every operation after the one that failed.
+        "Previous I/O error",
+        // SQLITE_IOERR, SQLITE_CANTOPEN and SQLITE_READONLY.
+        "disk I/O error",
+        "unable to open database file",
+        "readonly database",
+    ];
     signs.iter().any(|words| reason.contains(words)) && !is_disk_full(reason)
 }
 

@@ -20,6 +20,8 @@ use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 use snafu::ResultExt;
 
+#[cfg(madsim)]
+use self::sim_files::FileOperation;
 use crate::error::{FileSnafu, StoreError};
 use crate::throttle::IoThrottle;
 
@@ -46,9 +48,37 @@ const CACHE_PAGE_BYTES: u64 = 4 << 10;
 /// The suffix of a database's checkpoint marker.
 pub const CHECKPOINT_SUFFIX: &str = "-checkpoint";
 
+/// Opens a file or a directory for reading.
+pub fn open(path: &Path) -> io::Result<File> {
+    #[cfg(madsim)]
+    sim_files::attempt(FileOperation::Open, path)?;
+    File::open(path)
+}
+
+/// Fills `buffer` from `offset` in `file`, which has been opened from `path`.
+#[cfg_attr(not(madsim), expect(unused_variables, reason = "only the simulator needs the path"))]
+pub fn read_at(file: &File, path: &Path, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+    #[cfg(madsim)]
+    sim_files::attempt(FileOperation::Read, path)?;
+    file.read_exact_at(buffer, offset)
+}
+
+/// Returns the content of a small file, or `None` if it does not exist.
+pub fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
+    let read = || -> io::Result<Vec<u8>> {
+        let file = open(path)?;
+        let mut content = vec![0; file.metadata()?.len() as usize];
+        read_at(&file, path, &mut content, 0).map(|()| content)
+    };
+    match read() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        content => content.map(Some).context(FileSnafu { what: "reading", path }),
+    }
+}
+
 /// Writes everything in `path` to disk.
 pub fn sync(path: &Path) -> Result<(), StoreError> {
-    let synced = File::open(path).and_then(|file| file.sync_all());
+    let synced = open(path).and_then(|file| file.sync_all());
     #[cfg(madsim)]
     let synced = synced.and_then(|()| sim_files::synced(path));
     synced.context(FileSnafu { what: "syncing", path })
@@ -56,7 +86,8 @@ pub fn sync(path: &Path) -> Result<(), StoreError> {
 
 /// Like [`sync`], but ignores a missing file.
 pub fn sync_if_present(path: &Path) -> Result<(), StoreError> {
-    if path.exists() { sync(path) } else { Ok(()) }
+    let exists = path.try_exists().context(FileSnafu { what: "syncing", path })?;
+    if exists { sync(path) } else { Ok(()) }
 }
 
 /// Writes the contents of `file` again, in place, and syncs them. The caller must be the file's
@@ -115,6 +146,9 @@ fn next_data(file: &File, offset: u64) -> io::Result<Option<Range<u64>>> {
 
 /// Durably renames a synced file to its final name.
 pub fn publish(from: &Path, to: &Path) -> Result<(), StoreError> {
+    #[cfg(madsim)]
+    sim_files::attempt(FileOperation::Unlink, from)
+        .context(FileSnafu { what: "renaming", path: from })?;
     fs::rename(from, to).context(FileSnafu { what: "renaming", path: from })?;
     #[cfg(madsim)]
     sim_files::renamed(from, to);
@@ -146,6 +180,9 @@ pub fn directory_of(path: &Path) -> &Path {
 /// Deletes `path` if it exists.
 pub fn remove(path: &Path) -> Result<(), StoreError> {
     #[cfg(madsim)]
+    sim_files::attempt(FileOperation::Unlink, path)
+        .context(FileSnafu { what: "deleting", path })?;
+    #[cfg(madsim)]
     sim_files::removed(path);
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -161,19 +198,22 @@ pub fn remove_directory(path: &Path) -> Result<(), StoreError> {
         return Ok(());
     }
     #[cfg(madsim)]
-    walk(path).iter().for_each(|file| sim_files::removed(file));
+    walk(path).iter().try_for_each(|file| remove(file))?;
     fs::remove_dir_all(path).context(FileSnafu { what: "deleting", path })?;
     sync_directory(path)
 }
 
-/// Lists files recursively, without following symlinks.
+/// Lists files recursively, without following symlinks, in a deterministic order.
 #[cfg(madsim)]
 fn walk(directory: &Path) -> Vec<PathBuf> {
     let files = |entry: fs::DirEntry| match entry.file_type() {
         Ok(kind) if kind.is_dir() => walk(&entry.path()),
         _ => vec![entry.path()],
     };
-    fs::read_dir(directory).into_iter().flatten().flatten().flat_map(files).collect()
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut paths: Vec<PathBuf> = entries.flat_map(files).collect();
+    paths.sort();
+    paths
 }
 
 /// Deletes a SQLite database and its auxiliary files. The write-ahead log is deleted first, so that
@@ -270,6 +310,8 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 /// Returns the names of the files in directory `dir`, sorted.
 pub fn names(dir: &Path) -> Result<Vec<String>, StoreError> {
     let read = || -> io::Result<Vec<String>> {
+        #[cfg(madsim)]
+        sim_files::attempt(FileOperation::Open, dir)?;
         let mut names = vec![];
         for file in fs::read_dir(dir)? {
             names.extend(file?.file_name().into_string().ok());

@@ -115,6 +115,11 @@ impl SpaceBudget {
         None
     }
 
+    /// Returns true while a snapshot or a vacuum is running.
+    pub fn is_copying(&self) -> bool {
+        self.claimed.load(Ordering::Relaxed) > 0
+    }
+
     /// Records that a step that reclaims space was deferred for lack of space.
     pub fn defer(&self) {
         self.has_deferred.store(true, Ordering::Relaxed);

@@ -27,8 +27,8 @@ const NOT_DELETED: &str = "no longer assigned to this node, but the replica cann
 
 /// The pause after a replica has failed to open. It doubles up to [`OPEN_RETRY_MAX`], because an
 /// attempt may read all of the replica's files.
-const OPEN_RETRY_MIN: Duration = Duration::from_secs(1);
-const OPEN_RETRY_MAX: Duration = Duration::from_secs(60);
+pub const OPEN_RETRY_MIN: Duration = Duration::from_secs(1);
+pub const OPEN_RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// The pause after a failure to delete the files of a replaced group. Each attempt logs a warning.
 const DISCARD_RETRY: Duration = Duration::from_secs(5);

@@ -3,6 +3,7 @@
 //! ```text
 //! lost --> request a snapshot from each other member in turn --> open --> running
 //!            \ its snapshot does not cover the purged log: it builds one; retry
+//!            \ it has none: try the local files again, which may be readable by now
 //! ```
 //!
 //! Guarantees that the replica keeps its log and vote, which preserves Raft safety. Until it
@@ -19,12 +20,14 @@ use aspen_store::{LogId, Runtime, Snapshot, Snapshots, StoreError};
 use futures::stream::{self, StreamExt};
 use openraft::async_runtime::AsyncRuntime;
 use snafu::{IntoError, ResultExt, Snafu, ensure};
+use tokio::time::{Instant, sleep};
 
 use crate::error::NodeError;
 use crate::limits::SNAPSHOT_CHUNKS_IN_FLIGHT_MAX;
 use crate::peer::{
     PeerReplica, SendError, SnapshotPart, SnapshotPartRequest, chunk_offsets, parse_address,
 };
+use crate::placement::host::{OPEN_RETRY_MAX, OPEN_RETRY_MIN};
 use crate::replication::LocalNode;
 
 /// How long a replica with no state waits before requesting a snapshot from the next peer.
@@ -93,6 +96,8 @@ impl LostState {
 
 /// Requests a snapshot from the other members until the replica of `shard` is running.
 pub async fn recover(node: Weak<LocalNode>, shard: ShardId, lost: LostState) {
+    let mut open_pause = OPEN_RETRY_MIN;
+    let mut last_open = Instant::now();
     for attempt in 0.. {
         let Some(node) = node.upgrade() else { return };
         if node.waiting(shard).is_none() {
@@ -110,10 +115,21 @@ pub async fn recover(node: Weak<LocalNode>, shard: ShardId, lost: LostState) {
                     return;
                 }
                 node.set_waiting(shard, &format!("{WAITS_FOR_SNAPSHOT}: {error}"));
+
+                // A failed read looks like corruption, and this may be the shard's last replica.
+                if last_open.elapsed() >= open_pause {
+                    if let Ok(replica) = node.opener().open(shard).await {
+                        tracing::warn!("{shard} has been opened from its own files");
+                        node.set_replica(shard, Some(replica));
+                        return;
+                    }
+                    last_open = Instant::now();
+                    open_pause = OPEN_RETRY_MAX.min(2 * open_pause);
+                }
             }
         }
         drop(node);
-        tokio::time::sleep(FETCH_RETRY).await;
+        sleep(FETCH_RETRY).await;
     }
 }
 

@@ -5,7 +5,8 @@
 //! replaces the originals with the copies. Guarantees that no unsynced data survives.
 //!
 //! A sync can fail ([`fail_syncs`]). As on Linux, the pages that it covered stay readable, and
-//! later syncs skip them until they are written again.
+//! later syncs skip them until they are written again. Other operations can fail too
+//! ([`set_fault`]), and then have no effect.
 //!
 //! Out of scope: unsynced directory entries and torn writes. SQLite files and snapshots have
 //! checksums, and the log has its own simulated disk.
@@ -28,7 +29,67 @@ static FAILURES: Mutex<BTreeMap<PathBuf, u32>> = Mutex::new(BTreeMap::new());
 /// The pages of each file that a failed sync has covered: their offsets, and hashes of their bytes.
 static SKIPPED: Mutex<BTreeMap<PathBuf, BTreeMap<usize, u64>>> = Mutex::new(BTreeMap::new());
 
+/// The fault of each directory.
+static FAULTS: Mutex<BTreeMap<PathBuf, FileFault>> = Mutex::new(BTreeMap::new());
+
 const PAGE_BYTES: usize = 4 << 10;
+
+/// An operation other than a sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileOperation {
+    /// Opening a file or listing a directory, which fails with `EMFILE`. The others give `EIO`.
+    Open,
+    Read,
+    Write,
+    /// Deleting or renaming a file.
+    Unlink,
+}
+
+/// Makes one in every few operations of a kind fail.
+#[derive(Clone, Copy, Debug)]
+pub struct FileFault {
+    operation: FileOperation,
+    period: u32,
+    attempts: u32,
+}
+
+impl FileFault {
+    /// Returns a fault that fails the last of every `period` operations.
+    pub fn new(operation: FileOperation, period: u32) -> FileFault {
+        FileFault { operation, period, attempts: 0 }
+    }
+
+    /// Counts an operation, and returns its error if it fails.
+    pub fn attempt(&mut self, operation: FileOperation) -> io::Result<()> {
+        if operation != self.operation {
+            return Ok(());
+        }
+        self.attempts += 1;
+        if self.attempts % self.period != 0 {
+            return Ok(());
+        }
+        let number = if operation == FileOperation::Open { libc::EMFILE } else { libc::EIO };
+        Err(io::Error::from_raw_os_error(number))
+    }
+}
+
+/// Sets or clears the fault of all files under `directory`.
+pub fn set_fault(directory: &Path, fault: Option<FileFault>) {
+    match fault {
+        Some(fault) => FAULTS.lock().insert(directory.to_path_buf(), fault),
+        None => FAULTS.lock().remove(directory),
+    };
+}
+
+/// Returns the error of an operation on `path`, if a fault prevents it.
+pub fn attempt(operation: FileOperation, path: &Path) -> io::Result<()> {
+    for (directory, fault) in FAULTS.lock().iter_mut() {
+        if path.starts_with(directory) {
+            return fault.attempt(operation);
+        }
+    }
+    Ok(())
+}
 
 /// Makes the next `count` syncs under `directory` fail with `EIO`.
 pub fn fail_syncs(directory: &Path, count: u32) {

@@ -14,9 +14,11 @@ use openraft::errors::LeaderChanged;
 use openraft::storage::{LeaderBoundedStreamError, RaftLogReader};
 use openraft::{OptionalSend, alias};
 
+use super::failure::{Failure, guarded};
 use super::segment::Segment;
 use super::shard_log::ShardLog;
 use super::tail::cost;
+use crate::error::StoreError;
 use crate::limits::LOG_CHUNK_BYTES_MAX;
 use crate::memory::MemoryBudget;
 use crate::runtime::on_reader;
@@ -36,6 +38,7 @@ struct Located {
     /// The entries that follow the stored ones.
     cached: Vec<RaftEntry>,
     truncations: u64,
+    failure: Failure,
 }
 
 impl RaftLogReader<TypeConfig> for ShardLog {
@@ -126,7 +129,8 @@ impl ShardLog {
         });
         let stored = if range.start < split { stored.collect() } else { vec![] };
         let cached = memory.cached(split..range.end).take(entries_max).cloned().collect();
-        Located { shard: self.tail.shard, stored, cached, truncations: memory.truncations }
+        let failure = self.log.failure.clone();
+        Located { shard: self.tail.shard, stored, cached, truncations: memory.truncations, failure }
     }
 
     fn check_leader(&self, leader: LeaderId) -> Result<(), LeaderReadError> {
@@ -177,7 +181,17 @@ impl Located {
             fits
         };
         for (indexes, segment) in &self.stored {
-            fits = fits && segment.read(self.shard, indexes.clone(), &mut take)?;
+            if !fits {
+                break;
+            }
+            fits = match segment.read(self.shard, indexes.clone(), &mut take) {
+                // After an I/O error, redb refuses to use an open database again, for any shard.
+                Err(error @ StoreError::LogStorage { .. }) if segment.is_open() => {
+                    let reason = guarded(&self.failure, || Err(error)).err().unwrap_or_default();
+                    return Err(io::Error::other(reason));
+                }
+                read => read?,
+            };
         }
         if fits {
             self.cached.into_iter().all(take);

@@ -143,6 +143,11 @@ impl Segment {
         self.is_examined.store(true, Relaxed);
     }
 
+    /// Returns true if the file is open for writing. Otherwise each read opens it again.
+    pub fn is_open(&self) -> bool {
+        self.db.read().is_some()
+    }
+
     pub fn is_verified(&self) -> bool {
         self.unverified.lock().is_none()
     }
@@ -158,7 +163,7 @@ impl Segment {
 
     /// Verifies the whole file, unless it is open for writing. Returns true if it read the file.
     pub fn scrub(&self) -> Result<bool, StoreError> {
-        if self.db.read().is_some() {
+        if self.is_open() {
             return Ok(false);
         }
         if !self.verify_once()? {

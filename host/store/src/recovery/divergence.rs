@@ -12,15 +12,13 @@
 //! purged, a snapshot is requested from another replica.
 
 use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use aspen_core::digest::Digest;
 use aspen_core::ids::ShardId;
 use serde::{Deserialize, Serialize};
-use snafu::ResultExt;
 
-use crate::error::{FileSnafu, StoreError};
+use crate::error::StoreError;
 use crate::files;
 use crate::snapshot::Snapshots;
 
@@ -99,7 +97,8 @@ pub fn discard_diverged(
     tracing::warn!("{shard} {}; discarding its state", mark.divergence);
     quarantine()?;
     let is_good = |index| mark.divergence.agreed.is_some_and(|agreed| index <= agreed);
-    if snapshots.last().is_some_and(|last| !is_good(last.index)) {
+    // A snapshot that cannot be read now may be readable later.
+    if snapshots.last().is_none_or(|last| !is_good(last.index)) {
         snapshots.discard()?;
     }
     mark.cleansed = true;
@@ -123,9 +122,6 @@ fn write(dir: &Path, mark: &DivergenceMarker) -> Result<(), StoreError> {
 /// Reads the marker. An unreadable marker is treated as a divergence with no known good entry.
 fn read(dir: &Path) -> Result<Option<DivergenceMarker>, StoreError> {
     let path: PathBuf = dir.join(MARK);
-    if !path.exists() {
-        return Ok(None);
-    }
-    let bytes = fs::read(&path).context(FileSnafu { what: "reading", path: &path })?;
+    let Some(bytes) = files::read_if_present(&path)? else { return Ok(None) };
     Ok(Some(aspen_core::codec::decode(&bytes).unwrap_or_default()))
 }

@@ -1,15 +1,18 @@
 //! Rebuilds a shard's state when it is opened.
 //!
 //! ```text
-//! state-3.db valid ------------------------------------------> use it
-//! state-3.db corrupt --> snapshot valid --> set aside -------> state-4.db, a copy of it
-//!                    --> log complete ----> set aside -------> state-4.db, empty; Raft reapplies
-//!                    --> neither ---------> left in place ---> StateLost: rejoin the node
+//! state-3.db valid ----> use it
+//! state-3.db corrupt --> snapshot valid --> state-4.db, a copy of it ----> set the old one aside
+//!                    --> log complete ----> state-4.db, empty -----------> set the old one aside
+//!                    --> neither ---------> StateLost
 //! ```
 //!
 //! A diverged replica's state (`divergence.rs`) is treated as corrupt, as is any snapshot taken
-//! after the divergence. A state with a corrupt change log is set aside only if it can be rebuilt,
-//! because the snapshot may share the corrupt segment. Otherwise the result is `ChangeLogLost`.
+//! after the divergence. If only the change log is corrupt and the snapshot shares the corrupt
+//! segment, the result is `ChangeLogLost`.
+//!
+//! A failed read counts as corruption, because a bad sector never heals. A disk may also fail for
+//! only a moment, so no corrupt file is moved or deleted before a usable state is in place.
 //!
 //! Guarantees that the state covers at least the last purged log entry. After a power failure the
 //! state may lag behind the committed entries, which Raft then reapplies. A state that belongs to
@@ -63,10 +66,12 @@ pub fn recover(
         // stopped the replica.
         valid_snapshot(snapshots)?;
     }
-    let (mut opened, file) = match newest(dir)? {
-        Some(file) => (open_or_quarantine(&file, owner, is_checked, purged, snapshots)?, file),
-        None => (None, StateFile::new(dir, 0)),
+    let existing = newest(dir)?;
+    let mut opened = match &existing {
+        Some(file) => open_unless_corrupt(file, owner, is_checked)?,
+        None => None,
     };
+    let file = existing.clone().unwrap_or_else(|| StateFile::new(dir, 0));
     if is_checked
         && needs_changes
         && let Some(Err(error)) = opened.as_ref().map(SqliteState::check_changes)
@@ -81,8 +86,9 @@ pub fn recover(
             let last = valid_snapshot(snapshots)?.and_then(|snapshot| snapshot.meta.last_log_id);
             ensure!(last >= Some(purged), ChangeLogLostSnafu { shard, reason, purged });
         }
-        quarantine(&file)?;
     }
+    let corrupt = existing.filter(|_| opened.is_none());
+
     // Use the snapshot if the state is missing or too old. SQLite silently rolls back to an older
     // state if its write-ahead log is corrupt.
     let needed = purged.max(snapshots.last());
@@ -94,13 +100,18 @@ pub fn recover(
         tracing::info!("restoring {} from its snapshot", owner.shard);
         install(&snapshot, owner, &file)?
     } else {
+        let applied = opened.as_ref().and_then(|state| state.progress.applied);
+        if let Some(purged) = purged {
+            ensure!(applied >= Some(purged), StateLostSnafu { shard, dir, applied, purged });
+        }
         opened.map_or_else(|| create(file.next(), owner, first), Ok)?
     };
-    let applied = state.progress.applied;
-    if let Some(purged) = purged {
-        let covered = applied >= Some(purged);
-        ensure!(covered, StateLostSnafu { shard: owner.shard, dir, applied, purged });
+
+    if let Some(file) = corrupt {
+        tracing::warn!("moving {} aside", file.path.display());
+        quarantine(&file)?;
     }
+    snapshots.remove_ignored()?;
     state.pins = snapshots.pins();
     let reclaimed = state.reclaim_segments(&IoThrottle::unlimited());
     reclaimed.map_err(state_error("deleting unused segments", &state.file.path))?;
@@ -146,13 +157,11 @@ fn is_suspect(dir: &Path) -> bool {
     dir.join(SUSPECT_MARKER).exists()
 }
 
-/// Opens `file`. If it is corrupt and can be rebuilt, moves it aside and returns `None`.
-fn open_or_quarantine(
+/// Opens `file`, or returns `None` if it is corrupt.
+fn open_unless_corrupt(
     file: &StateFile,
     owner: &Owner,
     is_checked: bool,
-    purged: Option<LogId>,
-    snapshots: &Snapshots,
 ) -> Result<Option<SqliteState>, StoreError> {
     // The last run may have ended with a failed sync. The database needs no rewrite, because SQLite
     // keeps the WAL until a checkpoint has succeeded, and the next one copies all of it again.
@@ -163,22 +172,8 @@ fn open_or_quarantine(
         Ok(state) if state.owner == *owner => state.ensure_reset().map(|()| Some(state)),
         Ok(state) => Err(foreign(&file.path, owner, &state.owner)),
         Err(error) if error.is_corruption() => {
-            let path = file.path.display();
-            tracing::warn!("database file {path} is corrupt: {error}");
-            // SQLite reports a failed read as corruption. The file may be the only copy, and be
-            // intact once the disk works again.
-            if let Some(purged) = purged {
-                let last = valid_snapshot(snapshots)?.and_then(|found| found.meta.last_log_id);
-                let lost = StateLostSnafu {
-                    shard: owner.shard,
-                    dir: file.dir(),
-                    applied: None::<LogId>,
-                    purged,
-                };
-                ensure!(last >= Some(purged), lost);
-            }
-            tracing::warn!("moving {path} aside to rebuild it");
-            quarantine(file).map(|()| None)
+            tracing::warn!("database file {} is corrupt: {error}", file.path.display());
+            Ok(None)
         }
         Err(error) => Err(state_error("opening", &file.path)(error)),
     }
@@ -202,14 +197,14 @@ fn quarantine(file: &StateFile) -> Result<(), StoreError> {
     files::remove_database(&file.path)
 }
 
-/// Returns the current snapshot if its checksum is valid, and discards it otherwise.
+/// Returns the current snapshot if its checksum is valid, and ignores it otherwise.
 fn valid_snapshot(snapshots: &Snapshots) -> Result<Option<Snapshot>, StoreError> {
     let Some(snapshot) = snapshots.current() else { return Ok(None) };
     match snapshot.snapshot.verify() {
         Ok(()) => Ok(Some(snapshot)),
         Err(error) if is_corruption(&error) => {
             tracing::warn!("{error}");
-            snapshots.discard()?;
+            snapshots.ignore();
             Ok(None)
         }
         Err(error) => Err(error),

@@ -10,7 +10,6 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -72,7 +71,7 @@ impl SnapshotFile {
 
     fn of(path: &Path, checksum: [u8; 32], extents: Vec<Extent>) -> Result<Self, StoreError> {
         let what = "opening snapshot";
-        let file = Arc::new(File::open(path).context(FileSnafu { what, path })?);
+        let file = Arc::new(files::open(path).context(FileSnafu { what, path })?);
         let file_bytes = file.metadata().context(FileSnafu { what, path })?.len();
         extents.iter().try_for_each(|extent| extent.check_present(files::directory_of(path)))?;
         let bytes = file_bytes + extents.iter().map(|extent| extent.bytes).sum::<u64>();
@@ -145,9 +144,7 @@ impl SnapshotFile {
             match extent {
                 _ if part.is_empty() => {}
                 Some(extent) => extent.read(files::directory_of(path), offset, part)?,
-                None => self
-                    .file
-                    .read_exact_at(part, offset)
+                None => files::read_at(&self.file, path, part, offset)
                     .context(FileSnafu { what: "reading", path })?,
             }
             offset = offset.saturating_sub(bytes);

@@ -7,10 +7,9 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use snafu::ResultExt;
 
 use super::file::{Snapshot, SnapshotFile};
-use crate::error::{FileSnafu, StoreError};
+use crate::error::StoreError;
 use crate::files;
 use crate::state::is_corruption;
 use crate::state::segments::Extent;
@@ -69,10 +68,7 @@ pub fn write(dir: &Path, snapshot: &Snapshot) -> Result<(), StoreError> {
 /// Returns the snapshot in directory `dir`, or the reason why it cannot be used.
 pub fn read(dir: &Path) -> Result<Option<Snapshot>, Box<dyn std::error::Error>> {
     let path = dir.join(NAME);
-    let stored = match std::fs::read(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        stored => stored.context(FileSnafu { what: "reading", path: &path })?,
-    };
+    let Some(stored) = files::read_if_present(&path)? else { return Ok(None) };
     let (content, _) = stored
         .split_last_chunk()
         .filter(|(content, hash)| seahash::hash(content).to_le_bytes() == **hash)

@@ -32,6 +32,8 @@ use crate::state::{self, MEMBERSHIP, PROGRESS, Progress, StateFileError};
 use crate::throttle::IoThrottle;
 use crate::types::{LogId, SnapshotMeta};
 
+const SNAPSHOT_PREFIX: &str = "snapshot-";
+
 /// The snapshots in a shard's directory.
 pub struct Snapshots {
     dir: PathBuf,
@@ -49,24 +51,23 @@ struct Inner {
 
 impl Snapshots {
     /// Finds the current snapshot in `dir` and deletes files left by interrupted operations. A
-    /// corrupt manifest is treated as missing. The directory's state machine must stay closed
-    /// until the result is dropped.
+    /// corrupt snapshot is ignored. The directory's state machine must stay closed until the result
+    /// is dropped.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
         // Sync before deleting anything, because the previous run may have crashed before syncing
         // the rename that made a file obsolete.
         files::sync(dir)?;
         let current = manifest::current(dir)?;
         let keep = current.as_ref().and_then(|snapshot| snapshot.snapshot.path.file_name());
+        let mut next_file = 1;
         for name in files::names(dir)? {
-            let ours = name.starts_with("snapshot-") || name.starts_with("incoming-");
-            if (ours && keep != Some(name.as_ref())) || name == NEW_NAME {
+            let is_snapshot = name.starts_with(SNAPSHOT_PREFIX);
+            if is_snapshot && keep.is_none_or(|keep| keep == name.as_str()) {
+                next_file = next_file.max(number(Path::new(&name)) + 1);
+            } else if is_snapshot || name.starts_with("incoming-") || name == NEW_NAME {
                 files::remove(&dir.join(name))?;
             }
         }
-        if current.is_none() {
-            files::remove(&dir.join(NAME))?;
-        }
-        let next_file = current.as_ref().map_or(0, |snapshot| number(&snapshot.snapshot.path)) + 1;
         let pins = SegmentPins::default();
         if let Some(current) = &current {
             pins.add(&current.snapshot.pin);
@@ -90,12 +91,31 @@ impl Snapshots {
         self.inner.lock().current.as_ref().and_then(|snapshot| snapshot.meta.last_log_id)
     }
 
-    /// Discards the current snapshot after it was found to be corrupt.
-    pub fn discard(&self) -> Result<(), StoreError> {
+    /// Stops using the current snapshot, but keeps its files. If a failed read made it look
+    /// corrupt, the next [`Self::open`] finds it again.
+    pub(crate) fn ignore(&self) {
+        self.inner.lock().current = None;
+    }
+
+    /// Deletes the files of an ignored snapshot. No snapshot may be being built.
+    pub(crate) fn remove_ignored(&self) -> Result<(), StoreError> {
         let _changing = self.changing.lock();
-        let corrupt = self.inner.lock().current.take();
+        if self.current().is_some() {
+            return Ok(());
+        }
         files::remove(&self.dir.join(NAME))?;
-        corrupt.map_or(Ok(()), |snapshot| files::remove(&snapshot.snapshot.path))
+        for name in files::names(&self.dir)? {
+            if name.starts_with(SNAPSHOT_PREFIX) {
+                files::remove(&self.dir.join(name))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the current snapshot. No snapshot may be being built.
+    pub fn discard(&self) -> Result<(), StoreError> {
+        self.ignore();
+        self.remove_ignored()
     }
 
     /// Takes a consistent copy of the state file `from` without blocking flushes. The copy is

@@ -30,8 +30,7 @@ pub fn remove(database: &Path) -> Result<(), StoreError> {
 
 /// Checks a newly opened state, whose last entry is `applied`.
 pub fn check(db: &Connection, path: &Path, applied: Option<LogId>) -> Result<(), StateFileError> {
-    let content = std::fs::read(files::with_suffix(path, CHECKPOINT_SUFFIX)).unwrap_or_default();
-    let Ok((synced, is_copied)) = decode::<(Option<u64>, bool)>(&content) else { return Ok(()) };
+    let Some((synced, is_copied)) = read(path)? else { return Ok(()) };
     let is_whole = applied.map(|it| it.index) >= synced && (is_copied || frames(db)?.0 > 0);
     ensure!(is_whole, CheckSnafu { report: "the write-ahead log has lost checkpointed frames" });
     Ok(())
@@ -44,8 +43,13 @@ pub fn frames(db: &Connection) -> Result<(i64, i64), rusqlite::Error> {
 
 /// Returns true if SQLite would skip frames of an unfinished checkpoint, whose sync may have
 /// failed. It forgets which frames it has copied once the database's last connection is closed.
-pub fn skips_frames(db: &Connection, path: &Path) -> Result<bool, rusqlite::Error> {
-    let content = std::fs::read(files::with_suffix(path, CHECKPOINT_SUFFIX)).unwrap_or_default();
-    let is_unfinished = matches!(decode::<(Option<u64>, bool)>(&content), Ok((_, false)));
+pub fn skips_frames(db: &Connection, path: &Path) -> Result<bool, StateFileError> {
+    let is_unfinished = matches!(read(path)?, Some((_, false)));
     Ok(is_unfinished && frames(db)?.1 > 0)
+}
+
+/// Returns the arguments of the last [`write`], with the entry as its index.
+fn read(database: &Path) -> Result<Option<(Option<u64>, bool)>, StoreError> {
+    let content = files::read_if_present(&files::with_suffix(database, CHECKPOINT_SUFFIX))?;
+    Ok(content.and_then(|content| decode(&content).ok()))
 }

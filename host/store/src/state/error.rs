@@ -9,6 +9,7 @@ use std::io;
 use aspen_core::codec::{CodecError, FORMAT_REMEDY};
 use aspen_core::view::HostError;
 use rusqlite::ErrorCode;
+use rusqlite::ffi::SQLITE_IOERR_READ;
 use snafu::Snafu;
 
 use crate::error::{StoreError, chain};
@@ -18,10 +19,10 @@ use crate::error::{StoreError, chain};
 #[snafu(visibility(pub(super)))]
 pub enum StateFileError {
     /// SQLite returned an error.
-    #[snafu(display("{}{source}", if is_corruption(source) { "a page is corrupt: " } else { "" }))]
+    #[snafu(display("{}{source}", page_fault(source).unwrap_or_default()))]
     #[snafu(context(false))]
     Sqlite { source: rusqlite::Error },
-    /// A change log segment could not be read or written.
+    /// A change log segment or a marker file could not be read or written.
     #[snafu(display("{}", chain(error)))]
     Segment { error: Box<StoreError> },
     /// SQLite returned bytes that Aspen did not write.
@@ -53,7 +54,7 @@ impl StateFileError {
         Self::Check { report: report.unwrap_or_default() }
     }
 
-    /// Returns true if the file is corrupt, as opposed to unreadable or incompatible.
+    /// Returns true if the file is corrupt or has a sector that cannot be read.
     pub fn is_corruption(&self) -> bool {
         match self {
             Self::Content { .. } | Self::Check { .. } => true,
@@ -61,10 +62,9 @@ impl StateFileError {
             Self::Segment { error } => error.is_missing_data(),
             Self::Sqlite { source } => {
                 let code = source.sqlite_error_code();
-                let corruption = [ErrorCode::DatabaseCorrupt, ErrorCode::NotADatabase];
                 // An error without a code indicates a column type mismatch. `Unknown` indicates a
                 // missing table or column.
-                code.is_none_or(|code| corruption.contains(&code) || code == ErrorCode::Unknown)
+                page_fault(source).is_some() || code.is_none_or(|code| code == ErrorCode::Unknown)
             }
         }
     }
@@ -73,13 +73,22 @@ impl StateFileError {
 /// Returns true if an error or one of its causes reports a corrupt state or snapshot.
 pub fn is_corruption(error: &(dyn Error + 'static)) -> bool {
     std::iter::successors(Some(error), |it| (*it).source()).any(|it| {
-        let code = it.downcast_ref().and_then(rusqlite::Error::sqlite_error_code);
-        matches!(code, Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
+        it.downcast_ref().and_then(page_fault).is_some()
             || matches!(it.downcast_ref(), Some(StoreError::SnapshotCorrupt { .. }))
             || it.downcast_ref().is_some_and(StoreError::is_missing_data)
             || it.downcast_ref().is_some_and(StateFileError::is_corruption)
             || it.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::InvalidData)
     })
+}
+
+/// Returns the prefix for the message of an error that one of a database's pages has caused.
+fn page_fault(error: &rusqlite::Error) -> Option<&'static str> {
+    let error = error.sqlite_error()?;
+    match error.code {
+        ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase => Some("a page is corrupt: "),
+        _ if error.extended_code.get() == SQLITE_IOERR_READ => Some("a page cannot be read: "),
+        _ => None,
+    }
 }
 
 /// Converts an error for openraft, which keeps only the message. Preserves [`is_corruption`].

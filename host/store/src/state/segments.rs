@@ -44,8 +44,10 @@ impl Extent {
     /// Fills `buffer` from `offset` within the extent.
     pub fn read(&self, dir: &Path, offset: u64, buffer: &mut [u8]) -> Result<(), StoreError> {
         let path = path(dir, self.segment);
-        File::open(&path)
-            .and_then(|file| file.read_exact_at(buffer, self.start.saturating_add(offset)))
+        files::open(&path)
+            .and_then(|file| {
+                files::read_at(&file, &path, buffer, self.start.saturating_add(offset))
+            })
             .context(FileSnafu { what: "reading", path })
     }
 

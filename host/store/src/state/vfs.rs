@@ -18,6 +18,9 @@ use std::{ptr, slice};
 
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods, sqlite3_vfs};
 
+#[cfg(madsim)]
+use crate::files::sim_files::{self, FileOperation};
+
 pub const PAGE_BYTES: usize = 4096;
 
 /// The reserved space at the end of each page ("Database File Format", section 1.3.4).
@@ -95,6 +98,11 @@ unsafe extern "C" fn open(
     unsafe {
         let default = (*vfs.cast::<Vfs>()).base;
         let Some(open) = (*default).xOpen else { return ffi::SQLITE_MISUSE };
+        #[cfg(madsim)]
+        if is_failing(FileOperation::Open, name) {
+            (*file).pMethods = ptr::null();
+            return ffi::SQLITE_CANTOPEN;
+        }
         let code = open(default, name, file, flags, out_flags);
         let is_wal = flags & ffi::SQLITE_OPEN_WAL != 0;
         let has_pages = is_wal || flags & ffi::SQLITE_OPEN_MAIN_DB != 0;
@@ -121,6 +129,16 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, to: *mut c_void, size: c_int,
     let shim = unsafe { &*(*file).pMethods.cast::<Shim>() };
     // SAFETY: these are SQLite's own arguments.
     let code = shim.base.xRead.map_or(ffi::SQLITE_MISUSE, |it| unsafe { it(file, to, size, at) });
+    // SAFETY: SQLite keeps the name until the file is closed.
+    #[cfg(madsim)]
+    let code = match unsafe { is_failing(FileOperation::Read, shim.name) } {
+        true => ffi::SQLITE_IOERR_CORRUPTFS,
+        false => code,
+    };
+    if code == ffi::SQLITE_IOERR_CORRUPTFS {
+        // This stands for EIO. SQLite would report it as a malformed database, which is permanent.
+        return ffi::SQLITE_IOERR_READ;
+    }
     if code != ffi::SQLITE_OK && code != ffi::SQLITE_IOERR_SHORT_READ {
         return code;
     }
@@ -152,6 +170,11 @@ unsafe extern "C" fn write(
 ) -> c_int {
     // SAFETY: only a shim's methods refer to this function.
     let shim = unsafe { &*(*file).pMethods.cast::<Shim>() };
+    // SAFETY: SQLite keeps the name until the file is closed.
+    #[cfg(madsim)]
+    if unsafe { is_failing(FileOperation::Write, shim.name) } {
+        return ffi::SQLITE_IOERR_WRITE;
+    }
     // SAFETY: SQLite passes a buffer of this size.
     let mut bytes = unsafe { slice::from_raw_parts(from.cast::<u8>(), size as usize) };
     let mut page = [0; PAGE_BYTES];
@@ -176,4 +199,15 @@ unsafe extern "C" fn characteristics(file: *mut sqlite3_file) -> c_int {
         let base = (*(*file).pMethods.cast::<Shim>()).base.xDeviceCharacteristics;
         base.map_or(0, |it| it(file)) & !ffi::SQLITE_IOCAP_SUBPAGE_READ
     }
+}
+
+/// Returns true if the simulator fails an operation on the file `name`, which is null or a string.
+#[cfg(madsim)]
+unsafe fn is_failing(operation: FileOperation, name: *const c_char) -> bool {
+    if name.is_null() {
+        return false;
+    }
+    // SAFETY: see above.
+    let path = unsafe { CStr::from_ptr(name) }.to_string_lossy();
+    sim_files::attempt(operation, std::path::Path::new(&*path)).is_err()
 }
