@@ -524,16 +524,10 @@ impl Link {
         }
     }
 
-    /// Refreshes the map after a failure, to find a leader. Queries nodes concurrently, because the
-    /// next node may be the one that failed.
+    /// Refreshes the map after a failure, to find a leader or other replicas. Queries nodes
+    /// concurrently, because the next node may be the one that failed.
     async fn refresh(&self, target: Target, tried: &[PeerAddr]) {
-        // A stale read needs no leader, so it tries the other replicas first.
-        if let (Target::Replica(shard), Some(last)) = (target, tried.last())
-            && self.table().other_replicas(shard, last).iter().any(|node| !tried.contains(node))
-        {
-            return;
-        }
-        if target.shard().is_none_or(|shard| self.table().has_leader(shard)) {
+        if !self.table().needs_map(target, tried) {
             return;
         }
         // One request refreshes the map on behalf of all others. If the refresh fails, the next

@@ -99,9 +99,20 @@ impl RoutingTable {
         named.find(|node| self.nodes.iter().all(|listed| listed.id != node.id)).copied()
     }
 
-    /// Returns true if a leader of the shard is known.
-    pub fn has_leader(&self, shard: ShardId) -> bool {
-        self.leaders.contains_key(&shard)
+    /// Returns true if a request that has failed at the nodes in `tried` needs a new map.
+    pub fn needs_map(&self, target: Target, tried: &[PeerAddr]) -> bool {
+        let Some(shard) = target.shard() else { return false };
+        let leader = self.leaders.get(&shard);
+        let replicas = self.candidates(target);
+        // The shard may have moved, and the nodes that it has left may be gone.
+        let may_have_moved = replicas.iter().all(|node| tried.contains(node))
+            || leader.is_some_and(|leader| !replicas.contains(leader));
+        match target {
+            // A stale read needs no leader, so it tries the other replicas first.
+            Target::Replica(_) => may_have_moved,
+            Target::Freshest(_) => may_have_moved || leader.is_none(),
+            Target::AnyNode | Target::Leader(_) => leader.is_none(),
+        }
     }
 
     /// Returns true if the shard's last known leader is a node other than `node`.

@@ -104,6 +104,20 @@ async fn stale_read_uses_the_nearest_replica_that_can_serve_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn read_looks_for_a_new_map_when_the_known_replicas_are_gone() {
+    for target in [Target::Replica(SHARD), Target::Freshest(SHARD)] {
+        let (link, network) = link(&[60_000, 2]);
+        let nodes = link.nodes();
+        link.table().record_replicas(SHARD, 1, vec![nodes[0]]);
+        link.table().record_leadership(&nodes[1], &[SHARD]);
+        let request = request::CloseView { view: ViewId::new(1) };
+        // This network has no map to return.
+        link.request((target, LayoutId::FIRST), TIMEOUT / 6, request).await.unwrap_err();
+        assert!(network.sent.lock().contains(&2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn node_that_has_missed_a_reshard_is_unavailable() {
     for target in [Target::Leader(SHARD), Target::Replica(SHARD), Target::Freshest(SHARD)] {
         let (link, network) = link(&[2, 3, 80]);
