@@ -305,14 +305,18 @@ pub enum Bug {
     ReuseLeaseIds,
     /// A restarted node builds on file contents that a failed sync left only in the page cache.
     TrustPageCache,
+    /// Quorum-loss recovery switches to a new layout although a target lacks its copies.
+    RecoverHalfReshard,
     /// The space alarm does not count timers as growth.
     UncountedTimers,
     /// A shard outside the layout needs its quorum before one of its nodes can be removed.
     PinEmptyShard,
+    /// A node refuses the reservations of transaction closures.
+    UnreservedClosure,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 144] = [
+    pub const ALL: [Bug; 146] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -455,8 +459,10 @@ impl Bug {
         Bug::OutrunLearner,
         Bug::ReuseLeaseIds,
         Bug::TrustPageCache,
+        Bug::RecoverHalfReshard,
         Bug::UncountedTimers,
         Bug::PinEmptyShard,
+        Bug::UnreservedClosure,
     ];
 
     /// Returns the name that the simulation's options use.

@@ -95,6 +95,6 @@ pub use peer::PeerFormats;
 pub use peer::PlacementMap;
 pub use peer::removal_notice;
 #[cfg(madsim)]
-pub use peer::{contested_shard, proposed_command};
+pub use peer::{contested_shard, proposed_command, replicated_shard};
 pub use placement::{WAITS_FOR_SNAPSHOT, is_running};
 pub use replica::HeldResources;

@@ -25,11 +25,11 @@ pub use leader_message::{
 };
 pub use membership::{MemberTransport, Members, Membership, Operators, removal_notice};
 pub use message::{
-    AppendReply, CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, PeerError,
-    PeerMessage, PlacementMap, SpaceReport,
+    AppendReply, CompileReply, ComponentSource, ConfirmedShard, DigestReply, Envelope, LogSpace,
+    PeerError, PeerMessage, PlacementMap, SpaceReport,
 };
 #[cfg(madsim)]
-pub use message::{contested_shard, proposed_command};
+pub use message::{contested_shard, proposed_command, replicated_shard};
 pub use raft_network::RaftNetwork;
 pub use snapshot_message::{
     SnapshotChunk, SnapshotPart, SnapshotPartRequest, SnapshotProgress, chunk_offsets,

@@ -12,6 +12,7 @@
 //! that. Out of scope: dropping the expired ones (`cross_shard/locks.rs`).
 
 use aspen_core::access::{Grant, Permission};
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::Command;
 use aspen_core::ids::{Caller, TxnId};
 use aspen_core::key::{Key, KeyRange, Pattern, is_internal};
@@ -45,7 +46,7 @@ pub async fn reserve_keys(
     }
 
     let locks = writable(sender.grant, reads, ranges, writes);
-    if locks.bytes() > TXN_BYTES_MAX {
+    if locks.bytes() > TXN_BYTES_MAX || is_injected(Bug::UnreservedClosure) {
         return Ok(None);
     }
     if locks == LockSet::default() {

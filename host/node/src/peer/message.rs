@@ -38,6 +38,18 @@ pub fn contested_shard(body: &Bytes) -> Option<ShardId> {
         .then_some(shard)
 }
 
+/// Returns the shard if `body` carries a heartbeat, entries or a snapshot from its leader.
+#[cfg(madsim)]
+pub fn replicated_shard(body: &Bytes) -> Option<ShardId> {
+    let Envelope { shard, message, .. } = aspen_core::codec::decode(body).ok()?;
+    match message {
+        PeerMessage::Append(_) | PeerMessage::AppendNext(_) | PeerMessage::Snapshot(_) => {
+            Some(shard)
+        }
+        _ => None,
+    }
+}
+
 /// Returns the shard and the command if `body` asks a leader to propose it.
 #[cfg(madsim)]
 pub fn proposed_command(body: &Bytes) -> Option<(ShardId, aspen_core::entry::Command)> {
@@ -129,9 +141,18 @@ pub enum SpaceReport {
     Low {
         /// See [`aspen_core::state::SpaceAlarm::allowance`].
         allowance: u32,
-        /// True while the Raft logs have grown as much as the reserve allows.
-        is_log_full: bool,
+        log: LogSpace,
     },
+}
+
+/// How much more a node under the space alarm can add to its Raft logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LogSpace {
+    Available,
+    /// The logs have grown as much as the reserve allows, and are being compacted. All writes wait.
+    Compacting,
+    /// The logs are as large, but no compaction is running. Deletes may be what allows one to fit.
+    Full,
 }
 
 /// The digests of a replica.

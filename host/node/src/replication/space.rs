@@ -17,7 +17,7 @@ use aspen_protocol::SpaceStatus;
 use aspen_store::DiskSpace;
 
 use crate::limits::{SPACE_MARGIN_BYTES, SPACE_MARGIN_DIVISOR};
-use crate::peer::SpaceReport;
+use crate::peer::{LogSpace, SpaceReport};
 
 /// Under the space alarm, the reserve grows by the margin divided by this, and the logs may grow by
 /// the same amount between snapshots.
@@ -101,8 +101,8 @@ impl NodeSpace {
         *logs = slack.map(|slack| LogGrowth { least, is_full: growth > LOG_GROWTH_FACTOR * slack });
     }
 
-    /// Returns the report of this node, which has this many replicas.
-    pub fn own_report(&self, replicas: usize) -> SpaceReport {
+    /// Returns the report of this node, which has this many replicas, and may be copying a state.
+    pub fn own_report(&self, replicas: usize, is_copying: bool) -> SpaceReport {
         let SpaceStatus { total, free, reserve, is_alarmed, .. } = self.status();
         if total == 0 {
             return SpaceReport::Unconstrained;
@@ -112,8 +112,14 @@ impl NodeSpace {
         }
         let share = margin(total) / ALLOWANCE_DIVISOR / replicas.max(1) as u64;
         let allowance = (share as u32).max(ALLOWANCE_BYTES_MIN);
-        let is_log_full = self.logs.lock().is_some_and(|logs| logs.is_full);
-        SpaceReport::Low { allowance, is_log_full }
+        let log = if !self.logs.lock().is_some_and(|logs| logs.is_full) {
+            LogSpace::Available
+        } else if is_copying {
+            LogSpace::Compacting
+        } else {
+            LogSpace::Full
+        };
+        SpaceReport::Low { allowance, log }
     }
 
     /// Returns the latest report of `node`, or `None` before its first one.
@@ -125,7 +131,8 @@ impl NodeSpace {
     pub fn report(&self, node: NodeId, report: SpaceReport) {
         let mut reports = self.reports.lock();
         reports.insert(node, report);
-        self.has_full_log.store(reports.values().any(is_log_full), Ordering::Relaxed);
+        let has_full_log = reports.values().any(|report| full_log(report).is_some());
+        self.has_full_log.store(has_full_log, Ordering::Relaxed);
     }
 
     /// Discards the reports of the nodes that have left the cluster.
@@ -135,20 +142,22 @@ impl NodeSpace {
 
     /// Returns the nodes that are running with their alarm raised.
     pub fn alarmed(&self) -> Vec<NodeId> {
-        self.nodes_where(|report| matches!(report, SpaceReport::Low { .. }))
+        let mut nodes = vec![];
+        for (node, report) in self.reports.lock().iter() {
+            if matches!(report, SpaceReport::Low { .. }) {
+                nodes.push(*node);
+            }
+        }
+        nodes
     }
 
     /// Returns the nodes whose logs must not grow. Takes no lock if there are none.
-    pub fn with_full_logs(&self) -> Vec<NodeId> {
+    pub fn with_full_logs(&self) -> Vec<(NodeId, LogSpace)> {
         if !self.has_full_log.load(Ordering::Relaxed) {
             return vec![];
         }
-        self.nodes_where(is_log_full)
-    }
-
-    fn nodes_where(&self, condition: impl Fn(&SpaceReport) -> bool) -> Vec<NodeId> {
         let reports = self.reports.lock();
-        reports.iter().filter(|(_, report)| condition(report)).map(|(node, _)| *node).collect()
+        reports.iter().filter_map(|(node, report)| Some((*node, full_log(report)?))).collect()
     }
 
     /// Returns the allowance that a shard's members need, or `None` if they need no alarm. A new
@@ -167,8 +176,11 @@ impl NodeSpace {
     }
 }
 
-fn is_log_full(report: &SpaceReport) -> bool {
-    matches!(report, SpaceReport::Low { is_log_full: true, .. })
+fn full_log(report: &SpaceReport) -> Option<LogSpace> {
+    match report {
+        SpaceReport::Low { log, .. } if *log != LogSpace::Available => Some(*log),
+        _ => None,
+    }
 }
 
 fn margin(total: u64) -> u64 {
@@ -216,7 +228,7 @@ mod tests {
         let next = || [None, Some(9)].map(|current| space.shard_allowance(current, members));
         space.report(members[0], SpaceReport::Sufficient { available: 1 });
         assert_eq!(next(), [None, Some(9)]);
-        space.report(members[1], SpaceReport::Low { allowance: 5, is_log_full: false });
+        space.report(members[1], SpaceReport::Low { allowance: 5, log: LogSpace::Available });
         assert_eq!(next(), [Some(5); 2]);
         space.report(members[1], SpaceReport::Unconstrained);
         assert_eq!(next(), [None; 2]);
@@ -227,7 +239,9 @@ mod tests {
         let space = NodeSpace::default();
         let reserve = space.update(DiskSpace { total: 256 << 20, free: 0 }, 0).reserve;
         for replicas in [2, 9, 257] {
-            let SpaceReport::Low { allowance, .. } = space.own_report(replicas) else { panic!() };
+            let SpaceReport::Low { allowance, .. } = space.own_report(replicas, false) else {
+                panic!()
+            };
             assert!(u64::from(allowance) * replicas as u64 <= reserve / 16, "{replicas}");
         }
     }
@@ -239,8 +253,10 @@ mod tests {
         space.update(DiskSpace { total: 1 << 30, free: 0 }, 0);
         for (mib, is_full) in [(500, false), (628, false), (629, true), (1, false), (130, true)] {
             space.observe_logs(mib << 20);
-            space.report(node, space.own_report(1));
-            assert_eq!(space.with_full_logs() == [node], is_full, "{mib}");
+            for (is_copying, log) in [(false, LogSpace::Full), (true, LogSpace::Compacting)] {
+                space.report(node, space.own_report(1, is_copying));
+                assert_eq!(space.with_full_logs() == [(node, log)], is_full, "{mib}");
+            }
         }
         space.retain_reports(|_| false);
         assert!(space.with_full_logs().is_empty(), "a removed node delays no write");

@@ -23,7 +23,7 @@ use aspen_protocol::{ErrorReply, Request, SpaceStatus};
 use aspen_store::DiskSpace;
 use openraft::async_runtime::WatchReceiver;
 
-use crate::peer::SpaceReport;
+use crate::peer::{LogSpace, SpaceReport};
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
 use crate::replication::periodic::PeriodicWork;
@@ -41,9 +41,10 @@ pub async fn monitor_space(node: Weak<LocalNode>) {
     while let Some(node) = work.next_pass().await {
         measure(&node);
         close_costly_views(&node);
+        let is_copying = node.opener().log.throttle().space().is_copying();
         let report = match node.disk_failure() {
             Some(_) => SpaceReport::Unconstrained,
-            None => node.space.own_report(node.replicas().count()),
+            None => node.space.own_report(node.replicas().count(), is_copying),
         };
         node.space.report(node.id(), report);
         work.start(
@@ -86,14 +87,15 @@ async fn propose_alarm(replica: Arc<Replica>, allowance: Option<u32>) {
 }
 
 /// Rejects a write that would add to the full logs of a node. The client retries it, and succeeds
-/// once snapshots have caught up. Deletes, consumers' cursors and administration never wait.
+/// once snapshots have caught up. Deletes wait only while a snapshot is being built, because they
+/// may be what makes one fit. Consumers' cursors and administration never wait.
 pub fn check_log_space(node: &LocalNode, request: &Request) -> Result<(), ErrorReply> {
-    for member in node.space.with_full_logs() {
+    for (member, log) in node.space.with_full_logs() {
         let must_wait = match request {
             Request::Write { shard, command, .. } => {
-                may_store_data(command) && node.map().placement.hosts(member, *shard)
+                command_waits(command, log) && node.map().placement.hosts(member, *shard)
             }
-            Request::CrossShard { transact, .. } => data_values(transact).next().is_some(),
+            Request::CrossShard { transact, .. } => transaction_waits(transact, log),
             Request::CrossShardCall { .. } => true,
             _ => false,
         };
@@ -108,9 +110,14 @@ pub fn check_log_space(node: &LocalNode, request: &Request) -> Result<(), ErrorR
     Ok(())
 }
 
-fn may_store_data(command: &Command) -> bool {
+fn transaction_waits(transact: &Transact, log: LogSpace) -> bool {
+    let stores_data = data_values(transact).next().is_some();
+    stores_data || (log == LogSpace::Compacting && transact.operations().any(is_delete))
+}
+
+fn command_waits(command: &Command, log: LogSpace) -> bool {
     match command {
-        Command::Transact(transact) => data_values(transact).next().is_some(),
+        Command::Transact(transact) => transaction_waits(transact, log),
         Command::Call(_) | Command::SetTimer(_) | Command::Bind { .. } => true,
         _ => false,
     }
@@ -182,5 +189,21 @@ fn measure(node: &LocalNode) {
         tracing::warn!(free, reserve, "the disk is nearly full: writes that add data are refused");
     } else if was_alarmed && !is_alarmed {
         tracing::warn!(free, reserve, "the disk has free space again: the alarm is cleared");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aspen_core::key::Key;
+
+    use super::*;
+
+    #[test]
+    fn deletes_wait_only_for_a_compaction_that_is_running() {
+        let key = Key::new("old").unwrap();
+        let delete = Command::Transact(Transact::writes([WriteOp::Delete { key }]));
+        assert!(command_waits(&delete, LogSpace::Compacting));
+        assert!(!command_waits(&delete, LogSpace::Full));
+        assert!(!command_waits(&Command::OpenSession, LogSpace::Compacting));
     }
 }

@@ -53,8 +53,8 @@ impl Recovered {
         let missing: Vec<_> = self.missing().iter().map(ShardId::to_string).collect();
         if !missing.is_empty() {
             lines.push(format!(
-                "all keys and timers on {} (of {} shards) may be lost: no readable replica has all \
-                 of them",
+                "all keys, timers and idempotency keys on {} (of {} shards) may be lost: no \
+                 readable replica has all of them",
                 missing.join(" "),
                 self.router.shards()
             ));

@@ -16,6 +16,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 
+use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::{Command, ReshardStep};
 use aspen_core::error_text::text_of;
 use aspen_core::function::Functions;
@@ -86,6 +87,21 @@ fn finish_switch(
 ) -> io::Result<()> {
     let header = replica.state.header();
     let from = header.router;
+    if is_injected(Bug::RecoverHalfReshard) {
+        let latest = layouts.iter().max_by_key(|layout| (layout.router.layout(), layout.revision));
+        if let Some(&ShardLayout { router: to, revision, time }) = latest
+            && to != from
+        {
+            replica.time = header.clock;
+            let change = LayoutChange { from, to };
+            for step in [ReshardStep::Begin { attempt: 0 }, ReshardStep::Switch { revision, time }]
+            {
+                replica.apply(functions, Command::Reshard(change, step.into()))?;
+            }
+        }
+        return Ok(());
+    }
+
     let change = LayoutChange { from, to: header.reshard.to };
     if replica.is_complete
         && header.is_sealed()
