@@ -40,7 +40,6 @@ mod flood;
 mod hostile;
 mod skew;
 mod operator;
-mod quorum_loss;
 mod invariants;
 mod join;
 mod learner;

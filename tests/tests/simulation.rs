@@ -396,7 +396,7 @@ fn conditions(bug: Bug) -> &'static str {
             "--workload hotkeys --shards 4"
         }
         Bug::OverlappingRuns => "--scenario overlap",
-        Bug::NeverReserve | Bug::OvertakeWaiters => HOT_KEYS,
+        Bug::NeverReserve | Bug::OvertakeWaiters | Bug::UnreservedClosure => HOT_KEYS,
         Bug::OldComponent => "--workload versions",
         Bug::ShortScan => "--workload numbers",
         // Requires leases with the same ID on two shards.
@@ -442,7 +442,12 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::TrustPageCache => "--scenario lifecycle --actions failsync,crash,deploy",
         Bug::UncountedTimers => "--scenario lifecycle --actions flood,freedisk",
         Bug::PinEmptyShard => "--scenario lifecycle --actions setreplicas,grow,shrink,losenode",
-        Bug::AbortOnRecovery => "--scenario recovery",
+        // The surviving node's replica of a target must lag while the reshard switches. Drawn
+        // sequences rarely combine the three.
+        Bug::RecoverHalfReshard => {
+            "--scenario lifecycle --nodes 3 --shards 2 --steps lag:5+0,shrink:0+2500,recover:1+0"
+        }
+        Bug::AbortOnRecovery => "--scenario lifecycle --actions recover,lag,crash",
         Bug::UnsafeAddVoter => "--scenario replace",
         Bug::IgnoreZones | Bug::SystemIgnoresZones => "--scenario zones",
         Bug::KeepDeadReplica => "--scenario replicas",
@@ -560,7 +565,7 @@ fn simulation_hostile_principal_cannot_affect_others() {
 #[test]
 fn simulation_operator_recovers_from_every_failure() {
     let simulator = Simulator::build();
-    for scenario in ["replace", "rollback", "recovery"] {
+    for scenario in ["replace", "rollback"] {
         simulator.must_pass(&["--scenario", scenario], SCENARIO_SEEDS);
     }
 }

@@ -43,7 +43,7 @@ listed! {
         Restore,
         /// Replaces the cluster with a point in time of its continuous backup.
         RestoreToTime,
-        /// Stops all nodes, and replaces the cluster with what one or two of their disks hold.
+        /// Stops all nodes, and replaces the cluster with what some of their disks hold.
         Recover,
         AddNode,
         RemoveNode,
@@ -64,7 +64,9 @@ listed! {
         PowerCut,
         /// Makes one sync of a node fail, or all of them for a few seconds.
         FailSync,
-        /// Cuts a node off from one other node or from all of them, for a few seconds.
+        /// Makes some or all of a node's opens, reads, writes or deletions fail for a few seconds.
+        FailIo,
+        /// Cuts a node off from another node or from all, or stalls one replica, for a few seconds.
         Lag,
         /// Stops a node for good, unless a shard with data would lose its quorum.
         LoseNode,

@@ -17,7 +17,7 @@ use aspen_core::ids::{NodeId, ShardId};
 use aspen_net::PeerAddr;
 use aspen_node::{Clock, Identity, ShardedRaftNode};
 use aspen_protocol::ReplicaStatus;
-use aspen_store::sim_files;
+use aspen_store::sim_files::{self, FileFault};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
@@ -321,6 +321,16 @@ impl SimCluster {
         }
     }
 
+    /// Stops or resumes the replication of one shard to and from a machine.
+    pub fn stall(&self, number: u8, shard: ShardId, is_stalled: bool) {
+        let mut links = self.network.links();
+        if is_stalled {
+            links.stalled.insert((node_ip(number), shard));
+        } else {
+            links.stalled.remove(&(node_ip(number), shard));
+        }
+    }
+
     /// Adds latency to messages from one machine to another.
     pub fn slow_link(&self, from: u8, to: u8, delay: Duration) {
         self.network.links().slow.insert((node_ip(from), node_ip(to)), delay);
@@ -348,6 +358,11 @@ impl SimCluster {
     /// Makes syncs of a machine's log fail, or succeed again.
     pub fn fail_syncs(&self, number: u8, fault: Option<SyncFault>) {
         self.machines[&number].disk.fail_syncs(fault);
+    }
+
+    /// Makes other operations on a machine's log fail, or succeed again.
+    pub fn fail_log(&self, number: u8, fault: Option<FileFault>) {
+        self.machines[&number].disk.set_fault(fault);
     }
 
     /// Returns the disk space that a machine's log uses.

@@ -8,7 +8,7 @@
 //! log simulates latency (`Log::slow_down`).
 //!
 //! A sync can fail. As on Linux, the writes that it covered stay readable until the power fails,
-//! and no later sync makes them durable.
+//! and no later sync makes them durable. Other operations can fail too, and then have no effect.
 //!
 //! Each creation, rename and deletion since the last directory sync is also randomly kept or lost.
 
@@ -18,6 +18,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use aspen_store::sim_files::{FileFault, FileOperation};
 use aspen_store::{Identity, Log, LogDirectory, StoreError};
 use madsim::net::NetSim;
 use madsim::task::NodeId;
@@ -73,6 +74,7 @@ struct Image {
     cut: Option<Cut>,
     trouble: Option<Trouble>,
     sync_fault: Option<SyncFault>,
+    fault: Option<FileFault>,
 }
 
 /// The syncs of files that fail with `EIO`.
@@ -175,6 +177,11 @@ impl SimDisk {
     /// Sets or clears a fault of syncs. It outlasts a restart.
     pub fn fail_syncs(&self, fault: Option<SyncFault>) {
         self.image().sync_fault = fault;
+    }
+
+    /// Sets or clears a fault of other operations. It outlasts a restart.
+    pub fn set_fault(&self, fault: Option<FileFault>) {
+        self.image().fault = fault;
     }
 
     /// Returns the size of the files without their holes.
@@ -359,7 +366,13 @@ impl Attachment {
         Ok(OpenFile { directory: self.clone(), inode: inode.ok_or(io::ErrorKind::NotFound)? })
     }
 
+    /// Returns the error of an operation, if a fault prevents it.
+    fn attempt(&self, operation: FileOperation) -> io::Result<()> {
+        self.read(|image| image.fault.as_mut().map_or(Ok(()), |fault| fault.attempt(operation)))?
+    }
+
     fn create(&self, name: &str) -> io::Result<OpenFile> {
+        self.attempt(FileOperation::Open)?;
         if self.existing(name).is_err() {
             self.mutate(|image| {
                 image.change_name(name, Some((name.into(), image.files.len())));
@@ -413,6 +426,7 @@ impl LogDirectory for Attachment {
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
+        self.attempt(FileOperation::Open)?;
         self.read(|image| image.names.keys().cloned().collect())
     }
 
@@ -425,6 +439,7 @@ impl LogDirectory for Attachment {
     }
 
     fn view(&self, name: &str, with: &Builder) -> Result<ReadOnlyDatabase, DatabaseError> {
+        self.attempt(FileOperation::Open)?;
         with.open_read_only_with_backend(self.existing(name)?)
     }
 
@@ -439,11 +454,13 @@ impl LogDirectory for Attachment {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.attempt(FileOperation::Unlink)?;
         let inode = self.existing(from)?.inode;
         self.mutate(|image| image.change_name(from, Some((to.into(), inode))))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
+        self.attempt(FileOperation::Unlink)?;
         self.mutate(|image| image.change_name(name, None))
     }
 
@@ -458,6 +475,7 @@ impl redb::StorageBackend for OpenFile {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
+        self.directory.attempt(FileOperation::Read)?;
         let offset = offset as usize;
         let range = offset..offset + out.len();
         let copy = |bytes: &[u8]| out.copy_from_slice(bytes);
@@ -479,6 +497,7 @@ impl redb::StorageBackend for OpenFile {
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), redb::BackendError> {
+        self.directory.attempt(FileOperation::Write)?;
         let change = Change::Bytes(offset as usize, bytes.to_vec());
         Ok(self.directory.mutate(|image| image.files[self.inode].change(change))?)
     }

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use aspen_core::ids::ShardId;
 use madsim::time::Instant;
 
 use super::addresses::node_number;
@@ -58,6 +59,8 @@ pub struct Links {
     pub loss: f64,
     /// Latency that faults have added.
     pub slow: BTreeMap<Route, Duration>,
+    /// The replicas that neither send nor receive entries, each with its machine.
+    pub stalled: BTreeSet<(IpAddr, ShardId)>,
     cut: BTreeSet<Route>,
     /// Frozen machines, which acknowledge no packets.
     paused: BTreeSet<IpAddr>,

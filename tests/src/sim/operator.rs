@@ -3,7 +3,7 @@
 //!
 //! Each scenario ends by checking the guarantee of `aspen status`: the cluster becomes healthy, and
 //! a healthy cluster survives the loss of one more node. Out of scope: quorum loss
-//! (`quorum_loss.rs`).
+//! (`lifecycle/restore.rs`).
 
 use std::time::Duration;
 

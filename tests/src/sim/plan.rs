@@ -191,10 +191,6 @@ impl Plan {
                 (self.nodes, self.shards) = (3, self.shards.min(3));
                 (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(15));
             }
-            Scenario::Recovery => {
-                (self.nodes, self.shards) = ([5, 7][(self.seed % 2) as usize], 4);
-                (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(3));
-            }
             Scenario::Skew => {
                 // Other clients would carry the fast shard's time to the other shards.
                 self.workloads.clear();

@@ -27,7 +27,6 @@ use super::lifecycle::run_lifecycle;
 use super::operator::{lose_the_replacement, roll_back};
 use super::overlap::overlap_in_a_group;
 use super::plan::Plan;
-use super::quorum_loss::lose_quorum;
 use super::relapse::interrupt_recovery;
 use super::removal::remove_while_partitioned;
 use super::reroute::reroute;
@@ -96,7 +95,6 @@ pub async fn run(
         Some(Scenario::Directories) => mishandle_directories(&cluster, &client, &trace).await,
         Some(Scenario::Replace) => lose_the_replacement(&cluster, &client, &trace).await,
         Some(Scenario::Rollback) => roll_back(&cluster, &client, &trace).await,
-        Some(Scenario::Recovery) => lose_quorum(&cluster, &trace).await,
         Some(Scenario::Hostile) => attack_tenants(&site, &client).await,
         Some(Scenario::Zones) => lose_each_zone(&cluster, plan.seed, &client, &trace).await,
         Some(Scenario::Replicas) => change_replica_count(&cluster, &client, &trace).await,

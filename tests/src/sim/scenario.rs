@@ -19,8 +19,6 @@ pub enum Scenario {
     Replace,
     /// A node is restored from an older copy of its directory.
     Rollback,
-    /// All nodes (five or seven) stop, and the data is recovered from some of their disks.
-    Recovery,
     /// A principal with narrow permissions sends arbitrary requests, and is then removed.
     Hostile,
     /// One shard's time jumps ahead just before each cross-shard query.
@@ -61,7 +59,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 27] = [
+    pub const ALL: [Scenario; 26] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -70,7 +68,6 @@ impl Scenario {
         Scenario::Directories,
         Scenario::Replace,
         Scenario::Rollback,
-        Scenario::Recovery,
         Scenario::Hostile,
         Scenario::Skew,
         Scenario::Distance,

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use madsim::net::Endpoint;
 use madsim::net::rpc::Request;
-use madsim::time::{sleep, timeout};
+use madsim::time::{Instant, sleep, timeout};
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::addresses::{node_address, socket_of};
@@ -34,6 +34,8 @@ const RESEND_WAIT: Duration = Duration::from_secs(1);
 /// A lost datagram fails its request after two such intervals. Bulk writes rely on that, because
 /// QUIC either delivers a message or ends the connection. It does so sooner, within `SILENCE_MAX`.
 const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(11);
+
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The socket of one simulated machine.
 #[derive(Clone)]
@@ -105,6 +107,24 @@ impl SimTransport {
             });
             Box::pin(async { sent.await.expect("the network does not stop") })
         })
+    }
+
+    /// Waits while a request would replicate to or from a stalled replica. Returns false if that
+    /// outlasts its deadline.
+    async fn pass_stalls(&self, peer: &PeerAddr, ask: &WireRequest, deadline: Duration) -> bool {
+        if ask.purpose == Purpose::Client.to_byte() || self.network.links().stalled.is_empty() {
+            return true;
+        }
+        let Some(shard) = aspen_node::replicated_shard(&ask.body) else { return true };
+        let ends = [&self.local, peer].map(|end| (socket_of(end).ip(), shard));
+        let until = Instant::now() + deadline;
+        while ends.iter().any(|end| self.network.links().stalled.contains(end)) {
+            if Instant::now() >= until {
+                return false;
+            }
+            sleep(STALL_POLL_INTERVAL).await;
+        }
+        true
     }
 
     /// Fails if the request or its reply has been lost, but waits for a slow handler.
@@ -185,6 +205,9 @@ impl Transport for SimTransport {
                 WireRequest { from, to: peer.id, purpose: purpose.to_byte(), body, in_flight };
             let resend = || socket.resender(&ask);
             if !socket.network.proposals.pass(purpose, &ask.body, deadline, resend).await {
+                return Err(NetError::Deadline { peer, after: deadline, sent: true });
+            }
+            if !socket.pass_stalls(&peer, &ask, deadline).await {
                 return Err(NetError::Deadline { peer, after: deadline, sent: true });
             }
             let reply = match socket.connection(peer, purpose) {

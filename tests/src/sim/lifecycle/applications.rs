@@ -3,7 +3,7 @@
 //! Each records its writes in the model, checks what it can check at once, and fails the run on any
 //! error that its users would not expect. Out of scope: comparing all data (`audit.rs`).
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -48,6 +48,10 @@ const ORDERS: u32 = 64;
 /// The consumer's name, and the key of its cursor.
 const CONSUMER: &str = "audit";
 const CURSOR: &str = "{consumer/audit}cursor";
+
+/// A key that every closure reads, and the number of attempts that do not reserve it.
+const CONTENDED: &str = "contended";
+const OPTIMISTIC_ATTEMPTS: u32 = 8;
 
 /// The longest pause between two operations of an application.
 const PAUSE_MS_MAX: u64 = 400;
@@ -153,8 +157,15 @@ impl Application {
     async fn write_pair(&self, number: u32) -> Result<(), Error> {
         let [first, second] = &["a", "b"].map(|half| format!("pair/{number}/{half}"));
         let value = &self.unique();
+        // A closure that loses all of its optimistic attempts reserves its keys.
+        let losses = &Cell::new(if random_bool(0.05) { OPTIMISTIC_ATTEMPTS } else { 0 });
         let transact = self.client.transact(|transaction| async move {
             transaction.get(first).await?;
+            transaction.get(CONTENDED).await?;
+            if losses.get() > 0 {
+                losses.set(losses.get() - 1);
+                self.client.put(CONTENDED, "").await?;
+            }
             transaction.put(first, value);
             transaction.put(second, value);
             Ok(())
@@ -216,7 +227,7 @@ impl Application {
 
     /// Submits an order, which is often a repeat. The register's value is its key's version.
     async fn order(&self, number: u32) -> Result<(), Error> {
-        let key = format!("once/{number}");
+        let key = format!("once/{}/{number}", self.model.order_series.get());
         let client = self.client.with_idempotency_key(&key)?;
         let reply = self.model.write(&[&key], Some("1".into()), client.put(&key, "")).await?;
         assert_eq!(reply.version.get(), 1, "idempotency: {key} is written again");

@@ -36,17 +36,20 @@ enum Growth {
     Timers,
     /// The results that are stored under idempotency keys.
     Outcomes,
+    /// Deletes of long keys that do not exist, which only grow the Raft log.
+    Deletes,
 }
 
 /// Sends rounds until one is refused altogether, or the alarm is cleared.
 pub async fn flood(client: &Client, variant: u8) -> Result<(), Error> {
     let all = [Growth::Keys, Growth::Changes, Growth::Timers, Growth::Outcomes];
-    let growth = all[usize::from(variant) % all.len()];
+    let growth =
+        if variant / 16 % 5 == 2 { Growth::Deletes } else { all[usize::from(variant) % all.len()] };
     let bytes = match growth {
         Growth::Timers => ARGUMENT_BYTES,
         // A change holds the old value and the new one.
         Growth::Changes => 2 * PAGE_BYTES,
-        Growth::Keys | Growth::Outcomes => PAGE_BYTES,
+        Growth::Keys | Growth::Outcomes | Growth::Deletes => PAGE_BYTES,
     };
 
     // An open view keeps the state's write-ahead log from being truncated.
@@ -93,6 +96,13 @@ async fn grow(client: &Client, growth: Growth) -> Result<(), Error> {
             let args = [Val::String("x".repeat(ARGUMENT_BYTES))];
             let first = FirstRun::After(3_600_000);
             client.timers().set(PROBE, &name, "disarm", &args, first, None).await.map(drop)
+        }
+        Growth::Deletes => {
+            let mut transaction = client.transaction();
+            for number in 0..PAGE_BYTES / 1_000 {
+                transaction = transaction.delete(format!("{name}/{number:0950}"));
+            }
+            transaction.commit().await.map(drop)
         }
         Growth::Outcomes => {
             let client = client.with_idempotency_key_for(&name, Duration::from_secs(10))?;

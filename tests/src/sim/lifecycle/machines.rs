@@ -12,7 +12,8 @@ use std::time::Duration;
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_node::PlacementMap;
 use aspen_protocol::ReplicaStatus;
-use aspen_store::{DiskSpace, is_io_error, sim_files};
+use aspen_store::sim_files::{self, FileFault, FileOperation};
+use aspen_store::{DiskSpace, is_io_error};
 use madsim::time::{Instant, sleep, timeout};
 use rand::random_range;
 
@@ -38,7 +39,8 @@ const VOTERS_SETTLE: Duration = Duration::from_secs(2);
 enum Repair {
     Restart(u8),
     Links(Vec<(u8, u8)>),
-    Syncs(u8),
+    Replica(u8, ShardId),
+    Disk(u8),
 }
 
 pub struct Machines {
@@ -50,6 +52,8 @@ pub struct Machines {
     repairs: Vec<(Instant, Repair)>,
     /// The bytes that other processes use on each disk.
     fillers: BTreeMap<u8, u64>,
+    /// The machines that may have taken an unreadable file for a corrupt one.
+    had_failed_reads: BTreeSet<u8>,
     map: Arc<PlacementMap>,
     /// The recent sets of voters of the system group, each with the time at which it was last seen.
     system_voters: BTreeMap<Vec<NodeId>, Instant>,
@@ -64,6 +68,7 @@ impl Machines {
             lagging: None,
             repairs: vec![],
             fillers: BTreeMap::new(),
+            had_failed_reads: BTreeSet::new(),
             map: Arc::default(),
             system_voters: BTreeMap::new(),
             trace,
@@ -142,9 +147,41 @@ impl Machines {
                 if rand::random() {
                     self.cluster.fail_syncs(number, Some(SyncFault::All));
                 }
-                self.repair_later(Repair::Syncs(number));
+                self.repair_later(Repair::Disk(number));
             }
         }
+    }
+
+    pub async fn fail_io(&mut self, number: u8, variant: u8) {
+        use FileOperation::{Open, Read, Unlink, Write};
+        let operation = [Read, Open, Read, Write, Unlink][usize::from(variant % 5)];
+        let fault = FileFault::new(operation, [1, 3, 20, 100][random_range(0..4)]);
+        let [fails_log, fails_states] =
+            [[true, false], [false, true], [true; 2]][random_range(0..3)];
+        self.trace.event(format_args!(
+            "  n{number} has {fault:?}, in its log: {fails_log}, in its states: {fails_states}"
+        ));
+        self.cluster.fail_log(number, fails_log.then_some(fault));
+        sim_files::set_fault(self.cluster.states(number), fails_states.then_some(fault));
+        if operation == Read {
+            self.had_failed_reads.insert(number);
+        }
+        self.repair_later(Repair::Disk(number));
+
+        // A node opens and reads most of its files only when it starts.
+        if rand::random() {
+            self.cluster.crash(number).await;
+            self.repairs.push((Instant::now(), Repair::Restart(number)));
+        }
+    }
+
+    /// Makes one replica fall behind the machine's others.
+    pub fn stall(&mut self, number: u8, shard: ShardId) {
+        self.cluster.stall(number, shard, true);
+        self.lagging = Some(number);
+        // The other replicas keep serving, so this can outlast several steps.
+        let due = Instant::now() + Duration::from_millis(random_range(200..20_000));
+        self.repairs.push((due, Repair::Replica(number, shard)));
     }
 
     /// Cuts a machine off from `others`.
@@ -183,7 +220,7 @@ impl Machines {
             *due = Instant::now();
         }
         for number in self.cluster.seated() {
-            self.repairs.push((Instant::now(), Repair::Syncs(number)));
+            self.repairs.push((Instant::now(), Repair::Disk(number)));
         }
         self.free_disks();
     }
@@ -285,10 +322,13 @@ impl Machines {
                     self.cluster.cut(from, to, false);
                 }
             }
-            Repair::Syncs(number) => {
+            Repair::Disk(number) => {
                 self.cluster.fail_syncs(number, None);
+                self.cluster.fail_log(number, None);
                 sim_files::fail_syncs(self.cluster.states(number), 0);
+                sim_files::set_fault(self.cluster.states(number), None);
             }
+            Repair::Replica(number, shard) => self.cluster.stall(number, shard, false),
         }
     }
 
@@ -305,7 +345,7 @@ impl Machines {
                 self.trace.event(format_args!("  n{number} has left as {node}"));
                 self.cluster.crash(number).await;
                 self.cluster.unseat(number);
-                self.repair(Repair::Syncs(number));
+                self.repair(Repair::Disk(number));
                 self.lost.remove(&number);
                 self.fillers.remove(&number);
             }
@@ -318,7 +358,12 @@ impl Machines {
         for number in self.cluster.up() {
             let failure = self.cluster.node(number).and_then(|node| node.disk_failure());
             if let Some(reason) = halted.get(&number) {
-                assert!(is_io_error(reason), "halt: n{number} does not start: {reason}");
+                let is_unreadable = self.had_failed_reads.contains(&number)
+                    && reason.contains("reads from the disk");
+                assert!(
+                    is_io_error(reason) || is_unreadable,
+                    "halt: n{number} does not start: {reason}"
+                );
             } else if failure.is_none() {
                 continue;
             }

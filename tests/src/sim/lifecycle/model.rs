@@ -30,6 +30,8 @@ pub type Values = BTreeMap<String, String>;
 /// The model. It outlives the clusters of a run.
 #[derive(Default)]
 pub struct Model {
+    /// Distinguishes new orders from those whose idempotency keys a recovery has reported as lost.
+    pub order_series: Cell<u32>,
     registers: RefCell<BTreeMap<String, Vec<Write>>>,
     /// Counts the starts and ends of writes, which orders them.
     events: Cell<u64>,

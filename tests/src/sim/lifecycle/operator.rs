@@ -36,7 +36,7 @@ use crate::sim::transport::SimTransport;
 /// The most shards that a cluster gets. Each Raft group costs simulation time.
 pub const SHARDS_MAX: u16 = 5;
 
-/// How long an action waits until it becomes possible. This outlasts any one fault.
+/// How long an action waits until it becomes possible. This outlasts any one outage.
 pub const ACTION_WAIT: Duration = Duration::from_secs(10);
 
 /// How long a flood may delay the next step.
@@ -161,6 +161,10 @@ impl Operator {
             Action::FailSync => {
                 let number = self.pick_running(variant / 4).await?;
                 self.machines.fail_sync(number, variant);
+            }
+            Action::FailIo => {
+                let number = self.pick_running(variant / 5).await?;
+                self.machines.fail_io(number, variant).await;
             }
             Action::Lag => self.lag(variant).await?,
             Action::LoseNode => self.lose_node(variant).await?,
@@ -335,8 +339,18 @@ impl Operator {
         if others.is_empty() {
             return Declined::because("the cluster has one node");
         }
+        if variant % 3 == 2 {
+            // The last number is that of the shard that the next reshard would add.
+            let groups = self.machines.map().placement.shards.len() as u16;
+            let all = (0..=groups).map(ShardId::new).chain([ShardId::SYSTEM]);
+            let shard = Vec::from_iter(all)[rand::random_range(0..usize::from(groups) + 2)];
+            self.trace.event(format_args!("  {shard} stalls on n{number}"));
+            self.machines.stall(number, shard);
+            return Ok(());
+        }
+
         // Without one link, only the shards that the other node leads fall behind.
-        if variant % 3 != 0 {
+        if variant % 3 == 1 {
             others = vec![others[rand::random_range(0..others.len())]];
         }
         self.trace.event(format_args!("  n{number} is cut off from {others:?}"));

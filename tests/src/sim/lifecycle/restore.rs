@@ -3,7 +3,7 @@
 //! ```text
 //! a full backup          ---.
 //! a continuous backup    ----+--> stop all nodes -> restore on one machine -> check -> add nodes
-//! the disks of 1-2 nodes ---'
+//! the disks of any nodes ---'
 //! ```
 //!
 //! Guarantees that the new cluster has what the backup or the recovery's report promises. The model
@@ -150,11 +150,19 @@ impl Operator {
 
     /// Follows the runbook for a lost quorum. A node that lags is among the survivors.
     pub async fn recover(&mut self, variant: u8) {
+        let placement = &self.machines.map().placement;
+        let is_whole = placement.is_settled()
+            && !placement.reshard.iter().any(|job| job.is_running())
+            && self.machines.missing_members().is_empty();
         self.stop_cluster().await;
         let mut disks = self.machines.cluster.seated();
         disks.sort_by_cached_key(|it| (Some(*it) != self.machines.lagging, rand::random::<u32>()));
         let files = self.new_directory("rescued");
-        let mut survivors = disks.len().min(if variant % 4 == 0 { 2 } else { 1 });
+        let mut survivors = match variant % 8 {
+            0 => disks.len().min(2),
+            4 => disks.len(),
+            _ => 1,
+        };
         let recovered = loop {
             match self.save_from(&disks[..survivors], &files).await {
                 Ok(recovered) => break recovered,
@@ -164,6 +172,11 @@ impl Operator {
             }
         };
 
+        if variant % 8 == 4 && is_whole {
+            let differences = recovered.differences();
+            assert!(recovered.is_consistent(), "recovery: all disks are there: {differences:?}");
+        }
+
         // What depends on several shards is only as complete as the least complete of them.
         let tags = (0..200).map(|tag| recovered.complete_before(format!("{{{tag}}}").as_bytes()));
         let mut everywhere = tags.min().flatten();
@@ -171,6 +184,7 @@ impl Operator {
             everywhere = everywhere.map(|_| Timestamp::default());
         }
         let has_losses = !recovered.losses().is_empty();
+        self.model.order_series.update(|series| series + u32::from(has_losses));
         let cut = |name: &str| {
             if SINGLE_SHARD.iter().any(|prefix| name.starts_with(prefix)) {
                 return recovered.complete_before(name.as_bytes()).map(Cut::keeping);

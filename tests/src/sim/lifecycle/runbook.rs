@@ -144,7 +144,8 @@ impl Operator {
     }
 }
 
-/// Removes what a flood has left, and returns a job or a problem that `aspen status` shows.
+/// Removes what a flood has left. Returns a job or a problem that `aspen status` shows, after
+/// starting its remedy.
 async fn diagnose(client: &Client) -> Result<Option<String>, Error> {
     client.delete_range(KeyRange::prefix(FLOOD), drop).await?;
     for timer in client.timers().list(Default::default(), usize::MAX).await? {
@@ -159,6 +160,9 @@ async fn diagnose(client: &Client) -> Result<Option<String>, Error> {
     let mut problems = Observation::of(client).await?.diagnosis().problems();
     // The operator restores the retention next, and the consumer then restarts by itself.
     problems.retain(|problem| !problem.contains("consumer"));
+    if problems.iter().any(|problem| problem.contains("run `aspen cluster rebalance`")) {
+        client.admin().rebalance().await?;
+    }
     Ok(problems.pop())
 }
 

@@ -1,10 +1,11 @@
 //! Many concurrent transfers from one hot account: group commit, and progress under contention.
 //!
 //! Each worker pays into its own account, so a lost or repeated transfer is visible. Once the
-//! faults have stopped, every call and every single-shard write must finish within a bound, however
-//! many others use the hot account.
+//! faults have stopped, every call, closure and single-shard write must finish within a bound,
+//! however many others use the hot account.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use aspen_client::{Client, Error, Val};
 use futures::future::{join, join_all};
@@ -65,6 +66,9 @@ pub fn start(site: &Site<'_>) -> RunningWorkload {
             for is_far in [true, false].into_iter().filter(|_| is_reliable) {
                 check_progress(&client, is_far).await;
             }
+            if is_reliable {
+                check_closure(&client).await;
+            }
         })
     };
     RunningWorkload { clients: clients.collect(), check: Box::new(check) }
@@ -115,7 +119,7 @@ async fn check_progress(client: &Client, is_far: bool) {
     let overtakes = &AtomicU64::new(0);
     let rivals = (0..ACCOUNTS).map(|account| async move {
         while !is_done.load(Relaxed) {
-            sleep(std::time::Duration::from_micros(rand::random_range(0..2_000))).await;
+            sleep(Duration::from_micros(rand::random_range(0..2_000))).await;
             let count =
                 overtakes.fetch_add(transfer(!is_far, account).await.is_ok().into(), Relaxed);
             assert!(
@@ -133,4 +137,27 @@ async fn check_progress(client: &Client, is_far: bool) {
         is_done.store(true, Relaxed);
     };
     join(join_all(rivals), victim).await;
+}
+
+/// Runs a closure that is slower than the transfers from the account that it rewrites.
+async fn check_closure(client: &Client) {
+    let is_done = &AtomicBool::new(false);
+    let rival = async {
+        while !is_done.load(Relaxed) {
+            retry_until_ok(|| pay(client, HOT, NEIGHBOR)).await;
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let victim = async {
+        let rewrite = client.transact(|transaction| async move {
+            let value = transaction.get(key(HOT)).await?.expect("the account exists");
+            sleep(Duration::from_millis(300)).await;
+            transaction.put(key(HOT), value.as_bytes());
+            Ok(())
+        });
+        let result = rewrite.await;
+        assert!(result.is_ok(), "liveness: a closure on a hot key fails: {result:?}");
+        is_done.store(true, Relaxed);
+    };
+    join(rival, victim).await;
 }

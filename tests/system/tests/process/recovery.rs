@@ -111,7 +111,7 @@ fn process_backup_from_a_node_with_missing_shards_is_opt_in() {
     refused(one, "--allow-missing-shards");
     let saved =
         run(one, &["backup", "from-node", path(one), path(&part), "--allow-missing-shards"]);
-    assert!(saved.0 == 0 && saved.2.contains("all keys and timers on s"), "{saved:?}");
+    assert!(saved.0 == 0 && saved.2.contains("and idempotency keys on s"), "{saved:?}");
     refused(&directory.path().join("none"), "does not contain an Aspen node");
     // An empty log file is treated as a lost log. If the node started a new log, it could vote
     // twice.
