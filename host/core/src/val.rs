@@ -19,7 +19,7 @@ mod encoder;
 mod decoder;
 
 pub use decoder::decode_vals;
-pub use encoder::encode_vals;
+pub use encoder::{Compound, ValEncoder, encode_vals};
 pub use error::ValError;
 pub use into_val::{IntoPayload, IntoVal};
 pub use value::Val;

@@ -4,35 +4,37 @@
 //! Guarantees that a call's result depends only on its input and view. Each call gets a new or
 //! reset instance, so no state leaks between calls. A guest failure is a [`CallEnd`]; a
 //! machine-specific failure is a [`HostError`]. `call/arguments.rs` checks arguments,
-//! `call/convert.rs` converts values, `call/call_fault.rs` classifies errors, and `call/pool.rs`
-//! holds idle instances.
+//! `call/lower.rs` and `call/lift.rs` convert values, `call/call_fault.rs` classifies errors, and
+//! `call/pool.rs` holds idle instances.
 
 #![allow(unsafe_code, reason = "lends the view to an instance that outlives the call")]
 
-use aspen_core::function::{CallEnd, CallInput, CallResult, GuestFault, Type};
+use aspen_core::function::{CallEnd, CallInput, CallResult, GuestFault};
 use aspen_core::ids::Fuel;
 use aspen_core::refusal::Refusal;
-use aspen_core::val::{Val, encode_vals};
+use aspen_core::val::encode_vals;
 use aspen_core::view::{HostError, View};
-use bytes::Bytes;
 use wasmtime::Store;
-use wasmtime::component::{Func, Instance, Val as GuestVal};
+use wasmtime::component::{Func, Instance};
 
-use self::arguments::{Arguments, value_fuel};
-use self::call_fault::{CallState, call_fault, cause};
-use self::convert::lift;
+use self::arguments::Arguments;
+use self::call_fault::{CallState, FuelUse, call_fault, cause};
+use self::lift::Returned;
+use self::lower::Params;
 use self::pool::{IdleInstance, KeptInstance, Slot};
 use crate::compile::compiler::{Function, ReadyComponent};
 use crate::host::call_data::CallData;
 use crate::host::call_stop::CallStop;
 use crate::profile::class::Class;
 use crate::profile::limits::{COPY_OUT_MAX, WASM_PAGE_BYTES};
-use crate::profile::prices::{BYTE_FUEL, FREE_MEMORY_BYTES, MEMORY_PAGE_FUEL};
+use crate::profile::prices::{BYTE_FUEL, FREE_MEMORY_BYTES, MEMORY_PAGE_FUEL, VALUE_FUEL};
 use crate::reset_bug::{ResetBug, is_injected};
 
+mod abi;
 pub(crate) mod arguments;
 mod call_fault;
-mod convert;
+mod lift;
+mod lower;
 pub(crate) mod pool;
 
 /// Runs a call to completion on this thread. If `may_reuse` is true and the instance can be reset,
@@ -56,8 +58,17 @@ pub(crate) fn run(
     let limit = input.fuel_limit.map_or(limits.fuel, Fuel::get);
     let fuel = input.quantum.map_or(limit, Fuel::get).min(limit);
     let memory_bytes = FREE_MEMORY_BYTES;
-    let mut call =
-        Call { store, kept, may_reuse, function, fuel, limit, memory_bytes, is_started: false };
+    let mut call = Call {
+        store,
+        kept,
+        may_reuse,
+        function,
+        fuel,
+        limit,
+        memory_bytes,
+        charged: 0,
+        is_started: false,
+    };
 
     // Only an instance whose function ran to its end is reused.
     match call.run(component, args, input) {
@@ -113,6 +124,8 @@ struct Call<'a> {
     limit: u64,
     /// The amount of memory for which fuel has already been charged.
     memory_bytes: usize,
+    /// The fuel that [`Call::charge`] has deducted.
+    charged: u64,
     /// True once the component has been instantiated.
     is_started: bool,
 }
@@ -129,18 +142,12 @@ impl Call<'_> {
         if input.cross_shard || self.function.signature.routing.cross_shard {
             self.store.data_mut().allow_cross_shard()?;
         }
-        self.charge(BYTE_FUEL * input.args.len() as u64)?;
-        if let Arguments::Typed(_, fuel) = args {
-            self.charge(*fuel)?;
-        }
+        self.charge(BYTE_FUEL * input.args.len() as u64 + VALUE_FUEL * args.values as u64)?;
 
         let instance = self.start(component)?;
         self.is_started = true;
         self.charge_memory()?;
-        let end = match args {
-            Arguments::Raw(bytes) => self.run_raw(&instance, bytes),
-            Arguments::Typed(vals, _) => self.run_typed(&instance, vals),
-        }?;
+        let end = self.invoke(&instance, args)?;
 
         self.store.data().check_reads()?;
         self.charge_memory()?;
@@ -193,35 +200,16 @@ impl Call<'_> {
         unsafe { kept.resetter.reset(&mut store) }.then_some(IdleInstance { store, kept })
     }
 
-    /// Passes bytes using static types, which is 30 times faster than dynamic values.
-    fn run_raw(&mut self, instance: &Instance, bytes: &Bytes) -> wasmtime::Result<CallEnd> {
+    fn invoke(&mut self, instance: &Instance, args: &Arguments) -> wasmtime::Result<CallEnd> {
         let function = self.export(instance)?;
-        let function = function.typed::<(&[u8],), (Result<Vec<u8>, String>,)>(&self.store)?;
-        let (result,) = function.call(&mut self.store, (bytes,))?;
-        match result {
-            Ok(bytes) => Ok(CallEnd::Returned(encode(&[Val::Bytes(bytes.into())])?)),
-            Err(text) => Ok(CallEnd::Aborted(encode(&[Val::String(text)])?)),
+        let params = Params(&args.vals);
+        if self.function.signature.result.is_none() {
+            function.typed::<_, ()>(&self.store)?.call(&mut self.store, params)?;
+            return Ok(CallEnd::Returned(encode_vals(&[])?));
         }
-    }
-
-    fn run_typed(&mut self, instance: &Instance, vals: &[GuestVal]) -> wasmtime::Result<CallEnd> {
-        let function = self.export(instance)?;
-        let Some(ty) = &self.function.signature.result else {
-            function.call(&mut self.store, vals, &mut [])?;
-            return Ok(CallEnd::Returned(encode(&[])?));
-        };
-        let mut results = [GuestVal::Bool(false)];
-        function.call(&mut self.store, vals, &mut results)?;
-        let [result] = results;
-        let result = lift(result, ty).ok_or(CallStop::Guest(GuestFault::BadInterface))?;
-        let fuel = value_fuel(&result);
-        // A function that returns an error aborts its transaction.
-        let end = match (result, ty) {
-            (Val::Result(Ok(val)), Type::Result(..)) => CallEnd::Returned(encode_payload(val)?),
-            (Val::Result(Err(val)), Type::Result(..)) => CallEnd::Aborted(encode_payload(val)?),
-            (val, _) => CallEnd::Returned(encode(&[val])?),
-        };
-        self.charge(fuel)?;
+        let Returned { end, values } =
+            function.typed(&self.store)?.call(&mut self.store, params)?;
+        self.charge(VALUE_FUEL * values as u64)?;
         Ok(end)
     }
 
@@ -235,6 +223,7 @@ impl Call<'_> {
 
     /// Charges for values that cross the guest boundary outside host functions.
     fn charge(&mut self, fuel: u64) -> wasmtime::Result<()> {
+        self.charged += fuel.min(self.store.get_fuel()?);
         match self.store.get_fuel()?.checked_sub(fuel) {
             Some(left) => self.store.set_fuel(left),
             None => Err(CallStop::Guest(GuestFault::OutOfFuel).into()),
@@ -252,6 +241,7 @@ impl Call<'_> {
     fn state(&self) -> CallState {
         let data = self.store.data();
         CallState {
+            fuel: FuelUse { total: self.fuel, host: data.host_fuel, boundary: self.charged },
             is_started: self.is_started,
             is_refused_memory: data.growth.is_refused,
             has_logged_cause: GuestFault::Unreachable.cause(&data.log).is_some(),
@@ -291,13 +281,4 @@ impl Call<'_> {
         let writes = if is_returned { writes } else { vec![] };
         Ok(CallResult { end, fuel: Fuel::new(fuel), writes, log, cause, observed: data.observed })
     }
-}
-
-fn encode(vals: &[Val]) -> Result<Bytes, CallStop> {
-    encode_vals(vals).map_err(|_| GuestFault::ResultTooLarge.into())
-}
-
-/// Encodes the value inside a `result`, which may have none.
-fn encode_payload(val: Option<Box<Val>>) -> Result<Bytes, CallStop> {
-    encode(val.map(|val| *val).as_slice())
 }

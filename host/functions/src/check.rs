@@ -55,7 +55,7 @@ pub fn check(bytes: &[u8]) -> Result<Manifest, ComponentError> {
 
 /// Checks a component and returns the information needed to run it.
 pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
-    let class = Class::of(bytes.len());
+    let class = Class::of(bytes);
     at_most("bytes", bytes.len() as u64, class.limits().bytes)?;
     ensure!(!Parser::is_core_wasm(bytes), CoreModuleSnafu);
     ensure!(Parser::is_component(bytes), NotWasmSnafu);

@@ -108,14 +108,14 @@ impl CompileCheck {
         Self { seconds, mib, ..self }
     }
 
-    /// Waits for a permit to compile a component of size `bytes`, for up to one compilation
+    /// Waits for a permit to compile a component, for up to one compilation
     /// timeout. Polls `is_canceled` for cancellation.
     pub fn permit(
         &self,
-        bytes: usize,
+        component: &[u8],
         is_canceled: &dyn Fn() -> bool,
     ) -> Result<CompilePermit<'_>, CompileError> {
-        let class = Class::of(bytes);
+        let class = Class::of(component);
         let until = Instant::now() + self.of(class).wait_max(class);
         loop {
             match self.permits[class as usize].try_lock() {
@@ -137,7 +137,7 @@ impl CompileCheck {
         keep: Option<&Path>,
         is_canceled: &dyn Fn() -> bool,
     ) -> Result<(), CompileError> {
-        let class = Class::of(component.len());
+        let class = Class::of(component);
         let this = self.of(class);
         let command = this.command(level, keep);
         let mut process = Process::start(command, component).context(StartSnafu)?;

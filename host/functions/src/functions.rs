@@ -134,10 +134,10 @@ impl WasmFunctions {
         if let Some(check) = &self.check
             && self.is_compiled(hash).is_none()
         {
-            let permit = permit.insert(check.permit(bytes.len(), is_canceled)?);
+            let permit = permit.insert(check.permit(bytes, is_canceled)?);
             // A request from another shard or node may already have compiled the component.
             if self.is_compiled(hash).is_none() {
-                let compiler = self.cache.compilers().of(Class::of(bytes.len()));
+                let compiler = self.cache.compilers().of(Class::of(bytes));
                 let instrumented = instrument::component(bytes)
                     .map_err(|error| CompileError::Uncompilable { reason: error.to_string() })?;
                 if let Lookup::Miss(_locked) = compiler.lookup(&instrumented, is_canceled) {

@@ -54,7 +54,7 @@ pub(crate) fn component(bytes: &[u8]) -> Result<Vec<u8>, Error> {
 
 fn rewrite(bytes: &[u8], reset: Option<ResetExports>) -> Result<Vec<u8>, Error> {
     let mut component = encoder::Component::new();
-    let class = Class::of(bytes.len());
+    let class = Class::of(bytes);
     let code = code_bytes(bytes)?;
     let mut modules = Modules { class, code, next: 0, reset };
     modules.parse_component(&mut component, Parser::new(0), bytes)?;

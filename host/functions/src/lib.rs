@@ -70,6 +70,7 @@ pub use compile_check::{
 };
 pub use functions::{Options, WasmFunctions};
 pub use host::timer_call::timer_call;
+pub use profile::class::INTERPRETER_SECTION;
 pub use profile::limits::{CONCURRENT_CALLS_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, STACK_BYTES};
 pub use profile::{PROFILE_VERSION, WASMTIME_VERSION, limits, prices};
 pub use warnings::warnings;

@@ -2,20 +2,19 @@
 //! newer tools reject.
 //!
 //! Guarantees one warning per problem, with a remedy. Warnings are advisory and are not replicated.
-//! The componentize-js bugs also reproduce without Aspen, and a test detects when they are fixed
-//! (`tests/system/tests/process/examples.rs`).
+//! The componentize-js bugs also reproduce without Aspen (`findings/`). The TypeScript SDK does not
+//! use that tool.
 
 use std::collections::BTreeMap;
 
 use aspen_core::function::{FunctionSignature, Manifest, Type};
-use wasmparser::{Parser, Payload};
 
 use crate::check::Toolchain;
 
 /// Returns the warnings about a component that passed the upload check.
 pub fn warnings(bytes: &[u8], manifest: &Manifest) -> Vec<String> {
     let mut warnings = same_names(&manifest.functions);
-    if Toolchain::of(bytes) == Toolchain::JavaScript && !uses_sdk(bytes) {
+    if Toolchain::of(bytes) == Toolchain::JavaScript {
         warnings.extend(manifest.functions.iter().flat_map(wrong_in_javascript));
         warnings.push(
             "JavaScript sees the same random numbers and time in every call (Math.random, \
@@ -24,13 +23,6 @@ pub fn warnings(bytes: &[u8], manifest: &Manifest) -> Vec<String> {
         );
     }
     warnings
-}
-
-/// Returns true if the component has the custom section of the TypeScript SDK, which works around
-/// the bugs of componentize-js.
-fn uses_sdk(bytes: &[u8]) -> bool {
-    let mut payloads = Parser::new(0).parse_all(bytes).map_while(Result::ok);
-    payloads.any(|it| matches!(it, Payload::CustomSection(it) if it.name() == "aspen-guest"))
 }
 
 /// Newer versions of the component model require names to differ by more than hyphens.

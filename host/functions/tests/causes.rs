@@ -62,9 +62,11 @@ fn functions_fault_reports_stack_overflow_and_a_bad_allocator() {
 fn out_of_fuel_names_the_running_function_and_its_callers() {
     let named = r#"(func $shop::spin::h0123456789abcdef (loop (br 0)))
         (func $checkout (export "run") (call $shop::spin::h0123456789abcdef))"#;
-    let cause = "in function shop::spin, called by checkout";
-    check(&plain(named), GuestFault::OutOfFuel, Some(cause));
-    check(&plain(r#"(func (export "run") (loop (br 0)))"#), GuestFault::OutOfFuel, None);
+    let spent =
+        "it spent 100% on code, 0% on reads and writes, 0% on arguments, the result and memory";
+    let cause = format!("{spent}; it ran out in function shop::spin, called by checkout");
+    check(&plain(named), GuestFault::OutOfFuel, Some(&cause));
+    check(&plain(r#"(func (export "run") (loop (br 0)))"#), GuestFault::OutOfFuel, Some(spent));
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn recursion_ends_at_the_same_depth_on_every_engine() {
     ]
     .map(|level| {
         let mut shard = Shard::with(Options { level, ..Options::default() });
-        [10_000, 20_000, 21_000, 25_000].map(|depth| shard.run(&deep(depth)).end)
+        [40_000, 80_000, 84_000, 100_000].map(|depth| shard.run(&deep(depth)).end)
     });
     assert!(ends.iter().all(|of_engine| *of_engine == ends[0]), "{ends:?}");
     assert_eq!(ends[0][0], returned(&[]));

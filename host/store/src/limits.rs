@@ -8,9 +8,9 @@ use std::time::Duration;
 
 // Threads.
 
-/// Stack size for apply and background function threads (18 MiB). Guest functions run on this
+/// Stack size for apply and background function threads (66 MiB). Guest functions run on this
 /// stack, and `aspen-node` asserts that it is large enough.
-pub const APPLY_STACK_BYTES: usize = 18 << 20;
+pub const APPLY_STACK_BYTES: usize = 66 << 20;
 
 /// Minimum number of threads that read from disk. Cloud volumes need about this many requests in
 /// flight to reach their rated IOPS.

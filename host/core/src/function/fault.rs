@@ -22,7 +22,7 @@ use crate::placement::{TABLE_PREFIX, table_name};
 pub const CAUSE: &str = "failed: ";
 
 /// The prefix of the cause that the host reports for [`GuestFault::OutOfFuel`].
-pub const FUEL_CAUSE: &str = "in function ";
+pub const FUEL_CAUSE: &str = "it spent ";
 
 /// A guest failure. It is the same on every replica and does not affect later calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,7 +179,7 @@ mod tests {
         check(GuestFault::OutOfBounds, &["failed: x"], "access out of bounds: x");
         check(GuestFault::OutOfFuel, &["failed: x"], "out of fuel");
         check(GuestFault::ResultTooLarge, &["failed: x"], &GuestFault::ResultTooLarge.to_string());
-        check(GuestFault::OutOfFuel, &["failed: in function f"], "out of fuel: in function f");
+        check(GuestFault::OutOfFuel, &["failed: it spent 9%"], "out of fuel: it spent 9%");
     }
 
     #[test]

@@ -1,62 +1,156 @@
 //! [`Arguments`]: the arguments of a call, checked against the type of the function.
 //!
 //! Guarantees that mistyped arguments are rejected before they reach the guest.
-//!
-//! Structured arguments and results cost [`value_fuel`] in addition to the per-byte cost. Functions
-//! that take and return raw bytes (`func(list<u8>) -> result<list<u8>, string>`) are exempt from
-//! that charge.
 
-use aspen_core::function::CallInput;
+use aspen_core::function::{CallInput, Type};
 use aspen_core::refusal::Refusal;
 use aspen_core::val::{Val, decode_vals};
-use bytes::Bytes;
-use wasmtime::component::Val as GuestVal;
 
-use super::convert::lower;
 use crate::compile::compiler::Function;
-use crate::profile::prices::{SLOW_BYTE_FUEL, VALUE_FUEL};
 
-/// Arguments in the form that the function takes.
-pub(crate) enum Arguments {
-    /// The single argument of a function that takes raw bytes.
-    Raw(Bytes),
-    /// The arguments and the fuel cost of lowering them into the guest.
-    Typed(Vec<GuestVal>, u64),
+/// Arguments that have the types of the function's parameters.
+pub(crate) struct Arguments {
+    pub vals: Vec<Val>,
+    /// The number of values, including nested ones.
+    pub values: usize,
 }
 
 /// Decodes a call's arguments, and checks them against the function's types and declared routing.
 pub(crate) fn arguments(function: &Function, input: &CallInput<'_>) -> Result<Arguments, Refusal> {
     let vals = decode_vals(input.args).map_err(|_| Refusal::BadArguments)?;
+    let params = function.signature.params.iter().map(|param| &param.ty);
+    let values = count_all(vals.iter(), params).ok_or(Refusal::BadArguments)?;
     let routing = &function.signature.routing;
-    let is_routed = routing.allows(input.key, &vals);
-    let args = lower_all(function, vals).ok_or(Refusal::BadArguments)?;
-    if is_routed { Ok(args) } else { Err(Refusal::Misrouted { routing: routing.clone().into() }) }
+    if !routing.allows(input.key, &vals) {
+        return Err(Refusal::Misrouted { routing: routing.clone().into() });
+    }
+    Ok(Arguments { vals, values })
 }
 
-/// Returns `None` on a type mismatch.
-fn lower_all(function: &Function, vals: Vec<Val>) -> Option<Arguments> {
-    let params = &function.signature.params;
-    if let ([Val::Bytes(bytes)], true) = (&vals[..], function.is_raw) {
-        return Some(Arguments::Raw(bytes.clone()));
-    }
-    if vals.len() != params.len() {
+/// Returns the number of values in `val`, including itself, or `None` if it has another type.
+fn count(val: &Val, ty: &Type) -> Option<usize> {
+    let nested = match (val, ty) {
+        (Val::Bool(_), Type::Bool)
+        | (Val::S8(_), Type::S8)
+        | (Val::U8(_), Type::U8)
+        | (Val::S16(_), Type::S16)
+        | (Val::U16(_), Type::U16)
+        | (Val::S32(_), Type::S32)
+        | (Val::U32(_), Type::U32)
+        | (Val::S64(_), Type::S64)
+        | (Val::U64(_), Type::U64)
+        | (Val::F32(_), Type::F32)
+        | (Val::F64(_), Type::F64)
+        | (Val::Char(_), Type::Char)
+        | (Val::String(_), Type::String)
+        | (Val::Decimal(_), Type::Decimal)
+        | (Val::Timestamp(_), Type::Timestamp)
+        | (Val::Uuid(_), Type::Uuid)
+        | (Val::Option(None), Type::Option(_)) => 0,
+        (Val::Bytes(_), _) if ty.is_bytes() => 0,
+        (Val::Enum(case), Type::Enum(cases)) if cases.contains(case) => 0,
+        (Val::Flags(set), Type::Flags(flags)) => {
+            // Flags are in declaration order and without duplicates, so they have one encoding.
+            let mut rest = flags.iter();
+            set.iter().all(|flag| rest.any(|declared| declared == flag)).then_some(0)?
+        }
+        (Val::List(items), Type::List(ty)) => {
+            count_all(items.iter(), std::iter::repeat_n(&**ty, items.len()))?
+        }
+        (Val::Tuple(items), Type::Tuple(types)) => count_all(items.iter(), types.iter())?,
+        (Val::Record(fields), Type::Record(types))
+            if fields.iter().zip(types).all(|((name, _), field)| *name == field.name) =>
+        {
+            count_all(fields.iter().map(|(_, val)| val), types.iter().map(|field| &field.ty))?
+        }
+        (Val::Variant(case, payload), Type::Variant(cases)) => {
+            let (_, ty) = cases.iter().find(|(name, _)| name == case)?;
+            count_all(payload.as_deref().into_iter(), ty.iter())?
+        }
+        (Val::Option(Some(val)), Type::Option(ty)) => count(val, ty)?,
+        (Val::Result(Ok(payload)), Type::Result(ty, _))
+        | (Val::Result(Err(payload)), Type::Result(_, ty)) => {
+            count_all(payload.as_deref().into_iter(), ty.as_deref().into_iter())?
+        }
+        _ => return None,
+    };
+    Some(1 + nested)
+}
+
+fn count_all<'a>(
+    vals: impl ExactSizeIterator<Item = &'a Val>,
+    types: impl ExactSizeIterator<Item = &'a Type>,
+) -> Option<usize> {
+    if vals.len() != types.len() {
         return None;
     }
-    let fuel = vals.iter().map(value_fuel).sum();
-    let vals = vals.into_iter().zip(params).map(|(val, param)| lower(val, &param.ty));
-    Some(Arguments::Typed(vals.collect::<Option<_>>()?, fuel))
+    vals.zip(types).map(|(val, ty)| count(val, ty)).sum()
 }
 
-/// Returns the fuel cost of constructing a value and all its elements.
-pub(super) fn value_fuel(val: &Val) -> u64 {
-    let inside = match val {
-        Val::Bytes(bytes) => SLOW_BYTE_FUEL * bytes.len() as u64,
-        Val::List(vals) | Val::Tuple(vals) => vals.iter().map(value_fuel).sum(),
-        Val::Record(fields) => fields.iter().map(|(_, val)| value_fuel(val)).sum(),
-        Val::Variant(_, Some(val)) | Val::Option(Some(val)) => value_fuel(val),
-        Val::Result(Ok(Some(val)) | Err(Some(val))) => value_fuel(val),
-        Val::Decimal(_) | Val::Timestamp(_) | Val::Uuid(_) => VALUE_FUEL,
-        _ => 0,
-    };
-    VALUE_FUEL + inside
+#[cfg(test)]
+mod tests {
+    use aspen_core::function::Field;
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn text(text: &str) -> String {
+        text.into()
+    }
+
+    /// Returns sample values, each with its type and a similar value of a different type.
+    fn samples() -> Vec<(Val, Type, Val)> {
+        let list = |ty| Type::List(Box::new(ty));
+        let some = |val| Some(Box::new(val));
+        let field = |name: &str, ty| Field { name: name.into(), ty };
+        vec![
+            (Val::Bool(true), Type::Bool, Val::U8(1)),
+            (Val::U64(7), Type::U64, Val::U32(7)),
+            (Val::F32(1.5f32.to_bits()), Type::F32, Val::F64(0)),
+            (Val::F64(2.5f64.to_bits()), Type::F64, Val::F32(0)),
+            (Val::Char('x'), Type::Char, Val::from("x")),
+            (Val::from("x"), Type::String, Val::Char('x')),
+            (Val::Bytes(Bytes::from_static(b"ab")), list(Type::U8), Val::List(vec![Val::U16(1)])),
+            (Val::List(vec![Val::U64(1)]), list(Type::U64), Val::List(vec![Val::U8(1)])),
+            (
+                Val::Record(vec![(text("a"), Val::U8(1))]),
+                Type::Record(vec![field("a", Type::U8)]),
+                Val::Record(vec![(text("b"), Val::U8(1))]),
+            ),
+            (
+                Val::Tuple(vec![Val::U8(1)]),
+                Type::Tuple(vec![Type::U8]),
+                Val::Tuple(vec![Val::U8(1), Val::U8(2)]),
+            ),
+            (
+                Val::Variant(text("a"), some(Val::U8(1))),
+                Type::Variant(vec![(text("a"), Some(Type::U8)), (text("b"), None)]),
+                Val::Variant(text("b"), some(Val::U8(1))),
+            ),
+            (Val::Enum(text("a")), Type::Enum(vec![text("a")]), Val::Enum(text("b"))),
+            (
+                Val::Option(some(Val::U8(1))),
+                Type::Option(Box::new(Type::U8)),
+                Val::Option(some(Val::U16(1))),
+            ),
+            (
+                Val::Result(Err(some(Val::from("no")))),
+                Type::Result(None, Some(Box::new(Type::String))),
+                Val::Result(Ok(some(Val::from("no")))),
+            ),
+            (
+                Val::Flags(vec![text("a"), text("c")]),
+                Type::Flags(vec![text("a"), text("b"), text("c")]),
+                Val::Flags(vec![text("c"), text("a")]),
+            ),
+        ]
+    }
+
+    #[test]
+    fn value_of_a_similar_type_is_rejected() {
+        for (val, ty, wrong) in samples() {
+            assert!(count(&val, &ty).is_some(), "{val:?} is a {ty}");
+            assert_eq!(count(&wrong, &ty), None, "{wrong:?} is not a {ty}");
+        }
+    }
 }

@@ -26,6 +26,7 @@ const FUNCTIONS_NAMED_MAX: usize = 3;
 
 /// The state of a call when it failed.
 pub(super) struct CallState {
+    pub fuel: FuelUse,
     /// True if the instance was created, in which case an error of unknown type is attributed to
     /// the guest.
     pub is_started: bool,
@@ -33,6 +34,24 @@ pub(super) struct CallState {
     pub is_refused_memory: bool,
     /// True if the guest's last log line gives the cause of the failure.
     pub has_logged_cause: bool,
+}
+
+/// What a call has spent its fuel on. The guest's instructions have used the rest.
+pub(super) struct FuelUse {
+    pub total: u64,
+    /// Reads, writes and other host functions.
+    pub host: u64,
+    /// Arguments, the result, the instance and its memory.
+    pub boundary: u64,
+}
+
+impl Display for FuelUse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [host, boundary] = [self.host, self.boundary].map(|it| 100 * it / self.total.max(1));
+        let code = 100_u64.saturating_sub(host + boundary);
+        write!(f, "{code}% on code, {host}% on reads and writes, ")?;
+        write!(f, "{boundary}% on arguments, the result and memory")
+    }
 }
 
 /// Classifies an error as a guest fault or a host failure.
@@ -69,7 +88,7 @@ pub(super) fn call_fault(
 /// Describes the cause of a guest fault that is not self-explanatory.
 pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String> {
     match error.downcast_ref::<CallStop>() {
-        Some(CallStop::Guest(GuestFault::OutOfFuel)) => return running_functions(error),
+        Some(CallStop::Guest(GuestFault::OutOfFuel)) => return Some(spent_fuel(error, state)),
         Some(CallStop::Length(cause) | CallStop::Timer(cause)) => return Some(cause.clone()),
         Some(CallStop::Table(error)) if error.kind() == TableErrorKind::Corrupt => {
             return Some(format!("{error}; run `aspen table check`"));
@@ -79,7 +98,7 @@ pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String
         None => {}
     }
     match error.downcast_ref::<Trap>() {
-        Some(Trap::OutOfFuel) => running_functions(error),
+        Some(Trap::OutOfFuel) => Some(spent_fuel(error, state)),
         Some(Trap::UnreachableCodeReached) => {
             let frames = error.downcast_ref::<WasmBacktrace>()?.frames().iter();
             match slots_exceeded(frames.map(|at| (at.module().name(), at.func_name()))) {
@@ -103,6 +122,11 @@ pub(super) fn cause(error: &wasmtime::Error, state: &CallState) -> Option<String
     }
 }
 
+fn spent_fuel(error: &wasmtime::Error, state: &CallState) -> String {
+    let place = running_functions(error).map(|place| format!("; it ran out {place}"));
+    format!("{FUEL_CAUSE}{}{}", state.fuel, place.unwrap_or_default())
+}
+
 /// Lists the innermost functions on the stack. When fuel runs out, the list acts as a profiler
 /// sample: the probability that a function appears equals the fraction of the fuel that it
 /// consumed.
@@ -111,7 +135,7 @@ fn running_functions(error: &wasmtime::Error) -> Option<String> {
     let mut names: Vec<_> = frames.filter_map(|at| function_name(at.func_name()?)).collect();
     names.dedup();
     names.truncate(FUNCTIONS_NAMED_MAX);
-    (!names.is_empty()).then(|| format!("{FUEL_CAUSE}{}", names.join(", called by ")))
+    (!names.is_empty()).then(|| format!("in function {}", names.join(", called by ")))
 }
 
 /// Returns true if the faulting address is negative as a signed number. Wasmtime reports the

@@ -191,7 +191,7 @@ impl Claim<'_> {
         bytes: impl FnOnce() -> Result<Option<Bytes>, HostError>,
     ) -> Result<CompileResult, HostError> {
         let Some(bytes) = bytes()? else { return Ok(None) };
-        let compiler = self.shared.compilers.of(Class::of(bytes.len()));
+        let compiler = self.shared.compilers.of(Class::of(&bytes));
         let compiled = compiler.prepare(self.hash, &bytes)?.map(Arc::new);
         self.compiled = Some(compiled.clone());
         Ok(compiled)

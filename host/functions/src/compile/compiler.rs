@@ -10,7 +10,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_core::function::{FunctionSignature, Manifest, Type};
+use aspen_core::function::{FunctionSignature, Manifest};
 use aspen_core::ids::ComponentHash;
 use aspen_core::view::HostError;
 use wasmtime::Engine;
@@ -53,8 +53,6 @@ pub(crate) struct Function {
     /// The function's export index.
     pub index: ComponentExportIndex,
     pub signature: FunctionSignature,
-    /// True for `func(list<u8>) -> result<list<u8>, string>`, which has a fast path.
-    pub is_raw: bool,
 }
 
 /// One compiler for each component class.
@@ -125,7 +123,7 @@ impl Compiler {
         let function = |signature: FunctionSignature| {
             let index = component.get_export_index(None, &signature.name)?;
             let name = signature.name.clone();
-            Some((name, Function { index, is_raw: is_raw(&signature), signature }))
+            Some((name, Function { index, signature }))
         };
         let reusable = Reusable::new(self.class, &component, &exports).map(Arc::new);
         let functions = manifest.functions.iter().cloned().chain(migrations);
@@ -188,12 +186,6 @@ impl Compiler {
         };
         component.map(Some).map_err(fault)
     }
-}
-
-fn is_raw(signature: &FunctionSignature) -> bool {
-    let [param] = &signature.params[..] else { return false };
-    let Some(Type::Result(Some(ok), Some(err))) = &signature.result else { return false };
-    param.ty.is_bytes() && ok.is_bytes() && **err == Type::String
 }
 
 /// Logs the reason why a component cannot run.

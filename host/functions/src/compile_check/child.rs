@@ -37,7 +37,7 @@ pub fn compile_check(level: &str, seconds: u64, mib: u64, keep: Option<&Path>) -
     let Ok(component) = checked else { return ExitCode::FAILURE };
     // A large component occupies several cores for a long time. A small one needs one core briefly,
     // and would starve on a busy machine at a lower priority.
-    if Class::of(component.len()) == Class::Large && nice(10).is_err() {
+    if Class::of(&component) == Class::Large && nice(10).is_err() {
         return ExitCode::FAILURE;
     }
     if exit_on_stdin_close().is_err() {
@@ -116,7 +116,7 @@ enum NoCode {
 fn try_compile(level: Level, component: &[u8], keep: Option<&Path>) -> Result<(), NoCode> {
     let instrumented = instrument::component(component);
     let instrumented = instrumented.map_err(|error| NoCode::Uncompilable(error.to_string()))?;
-    let class = Class::of(component.len());
+    let class = Class::of(component);
     let config = config_to_compile(class, level.of(class));
     let engine = Engine::new(&config).map_err(|error| NoCode::Uncompilable(error.to_string()))?;
     match engine.precompile_component(&instrumented) {

@@ -77,6 +77,8 @@ pub(crate) struct CallData {
     /// The descriptors that the call has read, each with its position in `tables` and its shard.
     pub descriptors: Vec<((usize, ShardId), Arc<Descriptor>)>,
     pub scans: Scans,
+    /// The fuel that host functions have charged, mostly for reads and writes.
+    pub host_fuel: u64,
 }
 
 impl CallData {
@@ -106,6 +108,7 @@ impl CallData {
             principal: input.principal.cloned(),
             observed: Observed::default(),
             log: vec![],
+            host_fuel: 0,
             growth: Growth::new(limits),
             manifest,
             tables: None,

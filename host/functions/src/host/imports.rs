@@ -112,9 +112,16 @@ impl From<Record> for Versioned {
 fn charge(ctx: &mut Ctx<'_>, fuel: u64, bytes: usize) -> wasmtime::Result<()> {
     let price = fuel + BYTE_FUEL * bytes as u64;
     match ctx.get_fuel()?.checked_sub(price) {
-        Some(left) => ctx.set_fuel(left),
+        Some(left) => leave_fuel(ctx, left),
         None => Err(CallStop::from(GuestFault::OutOfFuel).into()),
     }
+}
+
+/// Sets the fuel that remains after a host function has charged for its work.
+pub(super) fn leave_fuel(ctx: &mut Ctx<'_>, left: u64) -> wasmtime::Result<()> {
+    let charged = ctx.get_fuel()? - left;
+    ctx.data_mut().host_fuel += charged;
+    ctx.set_fuel(left)
 }
 
 /// Charges fuel for a host call that takes this key, and returns the key if the guest may access
@@ -202,7 +209,7 @@ fn scan(mut ctx: Ctx<'_>, args: ScanArgs) -> wasmtime::Result<(Page,)> {
     };
     let host = ctx.data();
     let page = scan::scan(&host.overlay, &host.view(), &range, reverse, limit, &mut pay)?;
-    ctx.set_fuel(left)?;
+    leave_fuel(&mut ctx, left)?;
     let item = |(key, record): (Vec<u8>, Record)| Item { key, item: record.into() };
     Ok((Page { entries: page.items.into_iter().map(item).collect(), more: page.more },))
 }
@@ -251,7 +258,7 @@ fn set_timer(mut ctx: Ctx<'_>, args: TimerArgs) -> wasmtime::Result<()> {
     if let WriteOp::Set { key, value, .. } = (Timer { parameters, ..timer }).to_write() {
         ctx.data_mut().overlay.put(key, value)?;
     }
-    ctx.set_fuel(fuel)
+    leave_fuel(&mut ctx, fuel)
 }
 
 fn cancel_timer(mut ctx: Ctx<'_>, (name,): (WasmList<u8>,)) -> wasmtime::Result<()> {

@@ -23,6 +23,7 @@ use wasmtime::component::{ComponentType, Lift, Lower, WasmList, WasmStr};
 use super::call_data::CallData;
 use super::call_stop::CallStop;
 use super::declared_table::DeclaredTable;
+use super::imports::leave_fuel;
 use super::scan::scan;
 use crate::profile::prices::{
     BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, SCHEMA_BYTE_FUEL, TABLE_FIELD_FUEL,
@@ -94,7 +95,7 @@ pub(super) fn execute(
     );
     ctx.data_mut().scans = scans;
     let result = deliver(result, &mut fuel);
-    ctx.set_fuel(fuel.0)?;
+    leave_fuel(&mut ctx, fuel.0)?;
     Ok((result?,))
 }
 

@@ -6,17 +6,16 @@
 
 use wasmparser::{BinaryReaderError, CanonicalFunction, Operator, Parser, Payload};
 
+use super::reset::{LOCATE, MEMORY, RESET, SWAP};
 use crate::reset_bug::{ResetBug, is_injected};
-
-/// The prefix of the exports that `reset.rs` adds.
-const RESERVED_PREFIX: &str = "aspen-";
 
 /// Maximum size of a global's initializer, which limits the size of the generated functions.
 const INITIALIZER_BYTES_MAX: usize = 32;
 
 /// Returns true if `name` could collide with an export that `reset.rs` adds.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    name.to_ascii_lowercase().starts_with(RESERVED_PREFIX)
+    let name = name.to_ascii_lowercase();
+    [RESET, SWAP, LOCATE, MEMORY].iter().any(|reserved| name.starts_with(reserved))
 }
 
 /// Returns true if restoring memory and globals resets an instance of `component` exactly.

@@ -32,7 +32,7 @@ use crate::profile::engine::features;
 pub(crate) const RESET: &str = "aspen-reset";
 pub(crate) const SWAP: &str = "aspen-swap";
 pub(crate) const LOCATE: &str = "aspen-locate";
-const MEMORY: &str = "aspen-memory";
+pub(super) const MEMORY: &str = "aspen-memory";
 
 /// Section IDs in the order required by the WebAssembly core specification, then custom sections.
 const SECTION_ORDER: [u8; 13] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 10, 11, 0];

@@ -1,14 +1,15 @@
 //! The two classes of components, and the limits of each.
 //!
-//! A component over 2 MiB is *large*: it bundles a language interpreter with the application. Large
+//! A component is *large* if it exceeds 2 MiB, or declares that it bundles an interpreter. Large
 //! components have separate limits, a separate engine and pool, and a low concurrency limit, so
-//! they do not starve small ones. Guarantees that the class depends only on size, so all replicas
-//! agree on it. The values are in `limits.rs`.
+//! they do not starve small ones. Guarantees that the class depends only on the bytes, so all
+//! replicas agree on it. The values are in `limits.rs`.
 
 use aspen_core::limits::{
     CALL_FUEL_MAX, COMPONENT_BYTES_MAX, GUEST_MEMORY_BYTES_MAX, GUEST_STACK_SLOTS_MAX,
     LARGE_CALL_FUEL_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_GUEST_MEMORY_BYTES_MAX,
 };
+use aspen_tables::component::custom_sections;
 
 use super::limits::{
     BODY_BYTES_MAX, CANONICALS_MAX, CONCURRENT_CALLS_MAX, CORE_INSTANCES_MAX, FUNCTIONS_MAX,
@@ -17,7 +18,10 @@ use super::limits::{
     LARGE_NESTING_MAX, LARGE_SHARED_SLOTS, LARGE_TABLES_MAX, LOCALS_MAX, NESTING_MAX, TABLES_MAX,
 };
 
-/// A component's size class, which determines its limits and engine.
+/// The custom section with which a component of any size asks for the limits of an interpreter.
+pub const INTERPRETER_SECTION: &str = "aspen:interpreter";
+
+/// A component's class, which determines its limits and engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     /// Ordinary compiled code, up to 2 MiB.
@@ -74,9 +78,8 @@ static SMALL: Limits = Limits {
     concurrent_calls: CONCURRENT_CALLS_MAX,
 };
 
-/// The limits for large components, based on measurements of real ones: JavaScript (componentize-js
-/// 0.23) is 12 MB with 12,700 functions (largest 172 KB); Python (componentize-py 0.25) is 18 MB
-/// with 38 modules, 13,700 functions (largest 427 KB) and 2,300 imports.
+/// The limits for large components, based on the largest real ones: Python (componentize-py 0.25)
+/// is 18 MB with 38 modules, 13,700 functions (largest 427 KB) and 2,300 imports.
 static LARGE: Limits = Limits {
     bytes: LARGE_COMPONENT_BYTES_MAX,
     core_instances: LARGE_CORE_INSTANCES_MAX,
@@ -95,9 +98,11 @@ static LARGE: Limits = Limits {
 };
 
 impl Class {
-    /// Returns the class for a component of size `bytes`, which may exceed every class limit.
-    pub(crate) fn of(bytes: usize) -> Class {
-        if bytes <= COMPONENT_BYTES_MAX { Class::Small } else { Class::Large }
+    /// Returns the class of a component, which may be invalid or exceed the limits of every class.
+    pub(crate) fn of(component: &[u8]) -> Class {
+        let is_large = component.len() > COMPONENT_BYTES_MAX
+            || custom_sections(component, INTERPRETER_SECTION).next().is_some();
+        if is_large { Class::Large } else { Class::Small }
     }
 
     /// Returns the limits of this class.

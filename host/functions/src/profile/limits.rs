@@ -9,15 +9,16 @@ use aspen_core::limits::{GUEST_MEMORY_BYTES_MAX, GUEST_STACK_SLOTS_MAX, TXN_OPS_
 
 /// Size of the native stack for WebAssembly frames: 64 bytes per slot across all of a guest's core
 /// instances. Actual frames are much smaller: see `instrument.rs`.
-pub const WASM_STACK_BYTES: usize = 16 << 20;
+pub const WASM_STACK_BYTES: usize = 64 << 20;
 
 /// Stack size that a thread needs to run [`crate::WasmFunctions`]: the guest's stack, plus 2 MiB
 /// for host functions and the storage code that they call. Untouched pages use no physical memory.
 pub const STACK_BYTES: usize = WASM_STACK_BYTES + (2 << 20);
 
 /// Total number of stack slots across a component's core instances, chosen to fit in
-/// [`STACK_BYTES`].
-pub const STACK_SLOTS: u64 = GUEST_STACK_SLOTS_MAX as u64 * CORE_INSTANCES_MAX as u64;
+/// [`STACK_BYTES`]. Each JavaScript call takes about 1,640, because it enters the interpreter's
+/// largest function.
+pub const STACK_SLOTS: u64 = 1 << 20;
 
 /// Fixed number of stack slots charged for every frame.
 pub const FRAME_SLOTS: u32 = 8;
@@ -42,8 +43,7 @@ pub const LARGE_TABLES_MAX: usize = 8;
 /// 5,000.
 pub const FUNCTIONS_MAX: usize = 10_000;
 
-/// Maximum number of functions per large component. A JavaScript component has 12,700 and a Python
-/// component has 13,700.
+/// Maximum number of functions per large component. A Python component has 13,700.
 pub const LARGE_FUNCTIONS_MAX: usize = 30_000;
 
 /// Maximum number of function imports across a large component's modules. A Python component has
@@ -140,4 +140,5 @@ pub const LARGE_RESET_BYTES_MAX: usize = 4 << 20;
 /// of this data.
 pub const IMAGE_BYTES_MAX: usize = 1 << 20;
 
+const _: () = assert!(CORE_INSTANCES_MAX as u64 * GUEST_STACK_SLOTS_MAX as u64 <= STACK_SLOTS);
 const _: () = assert!(LARGE_CORE_INSTANCES_MAX as u64 * LARGE_LEAST_SLOTS < STACK_SLOTS);

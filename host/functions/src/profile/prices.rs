@@ -14,13 +14,8 @@ pub const HOST_CALL_FUEL: u64 = 1_000;
 /// Fuel charged per byte copied into or out of the guest.
 pub const BYTE_FUEL: u64 = 4;
 
-/// Fuel charged per value in arguments and results, regardless of size. List elements are built
-/// individually, at 0.1 to 0.4 us each. A byte list on the fast path counts as one value.
+/// Fuel charged per value in arguments and results, regardless of size. A `list<u8>` is one value.
 pub const VALUE_FUEL: u64 = 400;
-
-/// Fuel charged per byte of a `list<u8>` argument or result outside the fast path, where converting
-/// each byte to a value takes 0.03 us.
-pub const SLOW_BYTE_FUEL: u64 = 28;
 
 /// Fuel charged to set or cancel a timer, which also updates an index and two counters.
 pub const TIMER_FUEL: u64 = 20_000;

@@ -194,7 +194,7 @@ pub fn add(cases: &mut Vec<Case>) {
     raw(cases);
 }
 
-/// `func(list<u8>) -> result<list<u8>, string>`, which takes the fast path.
+/// `func(list<u8>) -> result<list<u8>, string>`.
 fn raw(cases: &mut Vec<Case>) {
     let core = r#"(func (export "run") (param i32 i32) (result i32)
         (i32.store (i32.const 0) (i32.eqz (local.get 1)))
