@@ -28,7 +28,7 @@ test-system: export NEXTEST_TEST_THREADS ?= $(shell expr $(CORES) + 2)
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
 
 .NOTPARALLEL:
-.PHONY: help demo test sim test-system setup test-all golden check format spelling dependencies \
+.PHONY: help demo test sim test-system setup test-all engine golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
   bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
   bench-analytics test-arm system-build system-tools guest-toolchain
@@ -57,6 +57,10 @@ else
 	@$(call timed,sim: build,$(CARGO) sim-test $(FEATURES) --no-run)
 	@$(call timed,sim: run,$(CARGO) sim-test $(FEATURES) -- --show-output --test-threads 2)
 endif
+
+##   engine       rebuild the JavaScript engine of the TypeScript SDK; also needs clang and llvm-ar
+engine:
+	guest-sdk/typescript/engine/build.sh
 
 ##   golden       regenerate the golden files and the reference pages; review the diff
 golden: guest-toolchain

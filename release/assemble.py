@@ -92,6 +92,9 @@ def third_party_notices(metadata: dict) -> str:
                 users.setdefault(text, []).append(name)
     for text, names in users.items():
         lines += ["", "=" * 80, *dict.fromkeys(names), "", text]
+    # `aspen new` writes the JavaScript engine, which the binary contains.
+    engine = Path(metadata["workspace_root"], "guest-sdk/typescript/aspen-guest")
+    lines += ["", "=" * 80, (engine / "engine-licenses.txt").read_text(encoding="utf-8").strip()]
     return "\n".join(lines) + "\n"
 
 

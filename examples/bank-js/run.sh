@@ -10,5 +10,5 @@ refuse 'account {'$tag'}/ada has only 70' transfer '{'$tag'}/ada' '{'$tag'}/ben'
 expect '70' balance '{'$tag'}/ada'
 refuse 'no account {'$tag'}/eve' balance '{'$tag'}/eve'
 "$ASPEN" put 'account/{'$tag'}/odd' text
-fail 'RangeError: offset is outside the bounds of the DataView' balance '{'$tag'}/odd'
+fail 'app.ts:53: RangeError: value is not 8 bytes long' balance '{'$tag'}/odd'
 echo 'bank-js: as expected'

@@ -40,7 +40,7 @@ fn bytes(number: impl TryInto<u64>) -> String {
 }
 
 fn wit() -> Vec<Phrase> {
-    let fuel = "The fuel limit per call is {}, or {} if the component is larger than {}.";
+    let fuel = "The fuel limit per call is {}, or {} if the component is larger than {} or";
     vec![
         (fuel, vec![n(CALL_FUEL_MAX), n(LARGE_CALL_FUEL_MAX), bytes(COMPONENT_BYTES_MAX)]),
         ("a host call costs {}, and {} per byte in and out", vec![n(HOST_CALL_FUEL), n(BYTE_FUEL)]),
@@ -53,7 +53,6 @@ fn wit() -> Vec<Phrase> {
             "arguments and results cost {} per encoded byte, and {} per value",
             vec![n(BYTE_FUEL), n(VALUE_FUEL)],
         ),
-        ("a `list<u8>` costs {} more per byte", vec![n(SLOW_BYTE_FUEL)]),
         (
             "memory costs nothing up to {}, and {} per page of {} beyond",
             vec![bytes(FREE_MEMORY_BYTES), n(MEMORY_PAGE_FUEL), bytes(WASM_PAGE_BYTES)],
@@ -125,7 +124,6 @@ fn documents_on_functions() -> Vec<Phrase> {
         ("{} per host call plus {} per byte", vec![n(HOST_CALL_FUEL), n(BYTE_FUEL)]),
         ("{} per scan plus {} per key", vec![n(SCAN_FUEL), n(SCAN_ENTRY_FUEL)]),
         ("{} per value and {} per byte in arguments", vec![n(VALUE_FUEL), n(BYTE_FUEL)]),
-        ("each byte of a `list<u8>` costs {} extra fuel", vec![n(SLOW_BYTE_FUEL)]),
         (
             "beyond {} each page of {} costs {} fuel",
             vec![bytes(FREE_MEMORY_BYTES), bytes(WASM_PAGE_BYTES), n(MEMORY_PAGE_FUEL)],

@@ -1,120 +1,150 @@
 // The wrapper that the build puts around each exported function.
 //
-// Guarantees that the function sees its arguments as sent, that a result which does not fit its WIT
-// type faults, and that every uncaught exception is logged with its stack. A thrown value that is
+// Guarantees that a result which does not fit its type faults, as does a rejected promise that
+// nobody awaits, and that every uncaught exception is logged with its stack. A thrown value that is
 // not an Error is the `err` of a function that returns a `result`. So is the message of a
 // TableError, if the `err` is a string.
-import { log } from 'aspen:function/context@0.1.0';
-
-import { beginCall } from './entry.ts';
+import { Declared } from './functions.ts';
 import { inspect } from './globals.ts';
-import { nextUnobserved, untracked } from './promises.ts';
-import { TableError } from './tables.ts';
-import { named, refuse } from './values.ts';
-import { type Signature, type Tagged, type Type, casesOf, checked } from './wit.ts';
+import { native } from './native.ts';
+import { type SourceLines, framesOf } from './stack.mjs';
+import { MIGRATE, TableError, migrateRows, schemas } from './tables.ts';
+import { type Signature, type Tagged, type Type, checkedAt, innerOf } from './types.ts';
+import { refuse } from './values.ts';
 
-/** The source of each line of the bundle: `{ files, lines }`, which build.mjs appends to it. */
-declare const ASPEN_SOURCE_LINES: { files: string[]; lines: string };
+/** The source of each line of the bundle. build.mjs appends this constant to it. */
+declare const ASPEN_SOURCE_LINES: SourceLines;
 
 /** A call has 64 log lines; these leave most of them to the function. */
 const FRAMES_MAX = 10;
 const CAUSES_MAX = 4;
 
-/** Returns the export of the component for one function of `app.ts`. */
-export function wrap(work: (...args: unknown[]) => unknown, signature: Signature) {
-  const { name, params, result } = signature;
-  if (typeof work !== 'function') throw new TypeError(`the export for ${name} is not a function`);
-  const lifts = params.map(({ ty }) => checked(ty, true));
-  const lower = result === null ? noResult : checked(result);
-  const cases =
-    typeof result === 'object' && result && 'Result' in result ? result.Result : undefined;
-  // A function may also return `{ tag: 'err', val }`, unless that could be its `ok` value.
-  const mayReturnResult = !hasTag(cases?.[0] ?? null);
-  const call = async (args: unknown[]) => {
-    beginCall();
+type Work = (...args: any[]) => unknown;
+
+/**
+ * Returns the wrappers for the engine, and their description for the build. `written` has the
+ * functions of a hand-written WIT world. Without it, those that `app` declares are exported.
+ */
+export function exportAll(app: Record<string, unknown>, written?: Signature[]) {
+  const exported: [Signature, Work][] = [];
+  for (const [key, value] of Object.entries(app)) {
+    if (!(value instanceof Declared)) continue;
+    if (written) throw new Error(`${key} is declared in TypeScript: remove the directory wit`);
+    exported.push([value.signature(key), value.handler]);
+  }
+  for (const signature of written ?? []) {
+    const work = app[signature.key];
+    if (typeof work !== 'function') throw new Error(`app.ts exports no function ${signature.key}`);
+    checkParameterOrder(signature, work as Work);
+    exported.push([signature, work as Work]);
+  }
+  if (exported.length === 0)
+    throw new Error('app.ts exports no function; declare one with mutation or query');
+
+  const functions = exported.map(([signature]) => signature);
+  const hasMigration = schemas.some((schema) => schema.previous);
+  if (hasMigration) exported.push([MIGRATE, migrateRows]);
+  return {
+    functions: exported.map(([signature, work]) => wrap(signature, work)),
+    description: JSON.stringify({ functions, hasMigration, tables: schemas }),
+  };
+}
+
+/** The type checker accepts two parameters of one type in either order. */
+function checkParameterOrder({ key, params }: Signature, work: Work): void {
+  const list = /^[^(=]*\(([^()[\]{}]*)\)/.exec(`${work}`)?.[1] ?? '';
+  // The bundler appends `$1` to a name that it has to change.
+  const names = list.split(',').map((param) => /^\s*_?([^\s=$]*)/.exec(param)![1]);
+  const expected = params.members.map((param) => param.key);
+  for (const [at, name] of names.entries()) {
+    if (name !== expected[at] && expected.includes(name!))
+      throw new Error(`${key} takes (${names.join(', ')}), but in WIT (${expected.join(', ')})`);
+  }
+}
+
+/** Returns the function that the engine calls. If it throws, the call faults. */
+function wrap({ params, result }: Signature, work: Work): () => void {
+  const paramsLayout = native.compile(params);
+  const resultLayout = result && native.compile(result);
+  const isDeclared = params.kind === 'record';
+  const [ok, err] = result?.kind === 'result' ? result.members : [];
+  // A function with WIT may also return `{ tag: 'err', val }`, unless that could be its `ok` value.
+  const mayReturnResult = !isDeclared && !hasTag(ok?.type ?? null);
+
+  function run(): unknown {
+    const args: any = native.takeArguments(paramsLayout);
+    let val;
     try {
-      const lifted = lifts.map((lift, index) => lift(args[index]));
-      let outcome: unknown;
-      try {
-        const val = await work(...lifted);
-        const tag = mayReturnResult && (val as Tagged | undefined)?.tag;
-        outcome = !cases || tag === 'ok' || tag === 'err' ? val : { tag: 'ok', val };
-      } catch (caught) {
-        const isMessage = caught instanceof TableError && cases?.[1] === 'String';
-        const thrown = isMessage ? caught.message : caught;
-        // The engine throws this string when it cannot allocate.
-        if (!cases || isError(thrown) || thrown === 'out of memory') throw thrown;
-        outcome = { tag: 'err', val: cases[1] === null ? undefined : thrown };
-      }
-      const lowered = named('result', lower, outcome);
-      // An `err` commits nothing, so pending promises can be ignored.
-      const commits = !cases || (outcome as Tagged).tag === 'ok';
-      for (let promise; commits && (promise = nextUnobserved()); ) {
-        try {
-          await promise;
-        } catch (cause) {
-          throw new Error(`unhandled promise rejection: ${inspect(cause)}`, { cause });
-        }
-      }
-      return lowered;
+      val = native.settle(isDeclared ? work(args) : work(...args));
+    } catch (caught) {
+      const isMessage = caught instanceof TableError && err?.type?.kind === 'string';
+      const thrown = isMessage ? caught.message : caught;
+      if (!err || thrown instanceof Error) throw thrown;
+      return { tag: 'err', val: err.type ? thrown : undefined };
+    }
+    if (val instanceof Promise) throw new Error('the function awaits a promise that never settles');
+    if (!ok) return val;
+    const tag = mayReturnResult && (val as Tagged | undefined)?.tag;
+    if (tag === 'ok' || tag === 'err') return val;
+    // TypeScript lets a handler that should return nothing return any value.
+    return { tag: 'ok', val: isDeclared && !ok.type ? undefined : val };
+  }
+
+  function deliver(outcome: unknown): void {
+    const isErr = (outcome as Tagged | undefined)?.tag === 'err';
+    if (resultLayout === null) {
+      if (isErr) refuse(outcome, 'the function has no WIT result', 'result');
+    } else if (!native.setResult(resultLayout, outcome)) {
+      const usual = checkedAt('result', result!, outcome);
+      if (!native.setResult(resultLayout, usual)) throw new Error('the result cannot be converted');
+    }
+    // An `err` commits nothing, so other failures can be ignored.
+    const rejections = err && isErr ? undefined : native.unhandledRejections();
+    if (rejections) {
+      const [cause] = rejections;
+      throw new Error(`unhandled promise rejection: ${inspect(cause)}`, { cause });
+    }
+  }
+
+  return () => {
+    try {
+      deliver(run());
     } catch (error) {
       report(error);
-      // The bindings turn any exception into an `err` without a payload. They trap on a promise
-      // that never settles.
-      if (cases?.[1] === null) return new Promise(() => {});
-      // Not `error` itself: the bindings would turn an Error with a field `payload` into an `err`.
-      throw new Error('the call failed');
+      throw error;
     }
   };
-  return (...args: unknown[]) => untracked(call(args));
-}
-
-/** Drops the value of a function without a result, unless it is meant to abort the call. */
-function noResult(value: unknown): void {
-  if ((value as Tagged | undefined)?.tag === 'err') refuse(value, 'the function has no WIT result');
-}
-
-/** Unlike `instanceof`, also true for an Error of the bindings, which run in another realm. */
-function isError(value: unknown): value is Error {
-  return value instanceof Error || Object.prototype.toString.call(value) === '[object Error]';
 }
 
 /** Returns true if a value of the type can have a field `tag` that is `ok` or `err`. */
 function hasTag(type: Type | null): boolean {
-  if (type === null || typeof type === 'string') return false;
-  if ('Option' in type) return hasTag(type.Option);
-  if ('Record' in type) return type.Record.some(({ name }) => name === 'tag');
-  return casesOf(type)?.some(([tag]) => tag === 'ok' || tag === 'err') ?? false;
+  switch (type?.kind) {
+    case 'option':
+      return hasTag(innerOf(type));
+    case 'record':
+      return type.members.some(({ key }) => key === 'tag');
+    case 'variant':
+    case 'result':
+      return type.members.some(({ key }) => key === 'ok' || key === 'err');
+    default:
+      return false;
+  }
 }
 
 /** Logs an exception's stack and causes, followed by the message reported to the caller. */
 function report(error: unknown): void {
-  const oneLine = (value: unknown) => inspect(value).replace(/\s+/g, ' ');
-  if (!isError(error)) return log(`failed: uncaught ${oneLine(error)}`);
-  const frames = framesOf(error);
-  for (const { name, place } of frames.slice(0, FRAMES_MAX))
-    log(`at ${name || '<anonymous>'} (${place})`);
+  if (!(error instanceof Error)) return native.log(`failed: uncaught ${oneLine(error)}`);
+  const frames = framesOf(error.stack, ASPEN_SOURCE_LINES);
+  for (const { name, place } of frames.slice(0, FRAMES_MAX)) native.log(`at ${name} (${place})`);
   let cause = error.cause;
   for (let count = 0; cause !== undefined && count < CAUSES_MAX; count += 1) {
-    log(`caused by ${oneLine(cause)}`);
+    native.log(`caused by ${oneLine(cause)}`);
     cause = cause instanceof Error ? cause.cause : undefined;
   }
   const own = frames.find(({ place }) => !place.startsWith('node_modules/'));
-  log(`failed: ${own ? `${own.place}: ` : ''}${oneLine(error)}`);
+  native.log(`failed: ${own ? `${own.place}: ` : ''}${oneLine(error)}`);
 }
 
-/** Returns the frames of a stack that are outside of the SDK, by source file and line. */
-function framesOf(error: Error): { name: string; place: string }[] {
-  const { files, lines } = ASPEN_SOURCE_LINES;
-  return String(error.stack ?? '')
-    .split('\n', 4 * FRAMES_MAX)
-    .flatMap((frame) => {
-      const found = /^(.*)@.*\bbundle\.js:(\d+):\d+$/.exec(frame);
-      if (!found) return [];
-      // Each line of the bundle has 3 base-36 digits for its file and 4 for its line.
-      const at = 7 * (Number(found[2]) - 1);
-      const file = files[parseInt(lines.slice(at, at + 3), 36)];
-      if (!file || file.startsWith('aspen-guest/') || file.startsWith('build/')) return [];
-      return [{ name: found[1]!, place: `${file}:${parseInt(lines.slice(at + 3, at + 7), 36)}` }];
-    });
+function oneLine(value: unknown): string {
+  return inspect(value).replace(/\s+/g, ' ');
 }

@@ -1,28 +1,27 @@
 // Call metadata from the log entry: revision, timestamp, random seed and caller.
 //
 // Every replica sees the same values. In tests, they are set on the `Harness`.
-import * as host from 'aspen:function/context@0.1.0';
-
-import { randomFloat } from './entry.ts';
+import { native } from './native.ts';
+import { randomFloat } from './random.ts';
 
 /** Returns the revision that this call's writes will have. Faults in a cross-shard call. */
 export function revision(): bigint {
-  return host.revision();
+  return native.revision();
 }
 
 /** Returns the leader-assigned timestamp in Unix milliseconds. It never decreases. */
 export function timeMs(): number {
-  return Number(host.timeMs());
+  return native.timeMs();
 }
 
 /** Returns `timeMs` as a timestamp: microseconds since 1970 in UTC. */
 export function now(): bigint {
-  return host.timeMs() * 1000n;
+  return BigInt(native.timeMs()) * 1000n;
 }
 
 /** Returns the 64-bit random seed that the leader generated for this log entry. */
 export function seed(): bigint {
-  return host.seed();
+  return native.seed();
 }
 
 /**
@@ -35,18 +34,17 @@ export function random(): () => number {
 
 /** Returns the caller's 32-byte ed25519 public key, or all zeros for an in-process call. */
 export function caller(): Uint8Array {
-  // A copy in this realm: see store.ts.
-  return new Uint8Array(host.caller());
+  return native.caller();
 }
 
 /** Returns the caller's principal name, if the caller is in the access list. */
 export function principal(): string | undefined {
-  return host.principal();
+  return native.principal();
 }
 
 /** Returns the caller's roles, sorted by name. */
 export function roles(): string[] {
-  return Array.from(host.roles());
+  return native.roles();
 }
 
 /**
@@ -55,5 +53,5 @@ export function roles(): string[] {
  * A node keeps the first 64 lines of each call and truncates them to 256 bytes.
  */
 export function log(line: string): void {
-  host.log(line);
+  native.log(`${line}`);
 }

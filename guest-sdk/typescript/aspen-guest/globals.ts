@@ -1,11 +1,11 @@
-// Replaces the globals that the engine freezes at build time or implements incompletely.
+// Adds the globals that QuickJS lacks, and replaces those that it implements incompletely.
 //
 // The build evaluates this module before any other, so a library that keeps a reference to
-// `Date.now` or `crypto.getRandomValues` gets the replacement. Guarantees that each replacement
+// `Math.random` or `crypto.getRandomValues` gets the replacement. Guarantees that each replacement
 // returns what Node.js would, with the entry as its clock and random source, or throws.
-import { log } from 'aspen:function/context@0.1.0';
-
-import { isInCall, now, randomFill, randomFloat } from './entry.ts';
+import { native } from './native.ts';
+import { randomFill, randomFloat } from './random.ts';
+import { TextDecoder, TextEncoder } from './text.ts';
 
 /** Printable ASCII in the order of the CLDR root collation. Case only breaks ties. */
 const COLLATION =
@@ -14,10 +14,21 @@ const COLLATION =
 /** Maximum depth to which `console.log` prints nested values, as in Node.js. */
 const INSPECT_DEPTH_MAX = 2;
 
+/** The frames that an error records. Those of the SDK and of packages are not reported. */
+const STACK_FRAMES_MAX = 40;
+
+define(globalThis, 'self', globalThis);
+define(globalThis, 'TextEncoder', TextEncoder);
+define(globalThis, 'TextDecoder', TextDecoder);
+(Error as any).stackTraceLimit = STACK_FRAMES_MAX;
 installClock();
 installRandom();
 installConsole();
 installLocale();
+// The engine's own version would lose an exception. This one reports it as an unhandled rejection.
+define(globalThis, 'queueMicrotask', (task: () => void) => {
+  void Promise.resolve().then(() => task());
+});
 for (const name of ['setTimeout', 'setInterval', 'fetch']) {
   define(globalThis, name, () => {
     throw new Error(`${name} is not available: a function has no timers and no network`);
@@ -48,24 +59,21 @@ export function inspect(value: unknown, depth = 0): string {
     .join(', ')}}`;
 }
 
+/** The engine's `Date` has the time of the entry, which does not advance during a call. */
 function installClock(): void {
-  const date = new Proxy(Date, {
-    apply: (native) => new native(now()).toString(),
-    construct: (native, args, target) =>
-      Reflect.construct(native, args.length ? args : [now()], target),
+  const { now } = Date;
+  define(globalThis, 'performance', {
+    now: () => 0,
+    get timeOrigin() {
+      return now();
+    },
   });
-  define(Date, 'now', now);
-  define(Date.prototype, 'constructor', date);
-  define(globalThis, 'Date', date);
-  // The clock does not advance during a call.
-  define(performance, 'now', () => 0);
-  Object.defineProperty(performance, 'timeOrigin', { get: now, configurable: true });
 }
 
 function installRandom(): void {
   const getRandomValues = <Integers extends ArrayBufferView>(array: Integers): Integers => {
     // A pool or a prefix that is drawn at build time would give every call the same ids.
-    if (!isInCall()) throw new Error('crypto has no random source at the top level of a module');
+    if (!native.isInCall()) throw new Error('crypto has no random source at the top level of a module');
     const isFloats = array instanceof Float32Array || array instanceof Float64Array;
     if (!ArrayBuffer.isView(array) || isFloats)
       throw new TypeError('expected an array of integers');
@@ -73,8 +81,8 @@ function installRandom(): void {
     return array;
   };
   define(Math, 'random', randomFloat);
-  define(Crypto.prototype, 'getRandomValues', getRandomValues);
-  define(Crypto.prototype, 'randomUUID', () => {
+  define(globalThis, 'crypto', { getRandomValues });
+  define(crypto, 'randomUUID', () => {
     // Version 4 of RFC 9562.
     const bytes = getRandomValues(new Uint8Array(16));
     bytes[6] = (bytes[6]! & 0x0f) | 0x40;
@@ -89,7 +97,7 @@ function installRandom(): void {
 
 function installConsole(): void {
   const print = (...args: unknown[]) => {
-    if (!isInCall()) return;
+    if (!native.isInCall()) return;
     let first = args.length === 0 ? '' : inspect(args.shift());
     if (args.length > 0 && first.includes('%')) {
       first = first.replace(/%[sdifoOj%]/g, (specifier) => {
@@ -97,11 +105,13 @@ function installConsole(): void {
         return args.length > 0 ? inspect(args.shift()) : specifier;
       });
     }
-    log([first, ...args.map((arg) => inspect(arg))].join(' '));
+    native.log([first, ...args.map((arg) => inspect(arg))].join(' '));
   };
+  define(globalThis, 'console', {});
   for (const name of ['log', 'info', 'warn', 'error', 'debug', 'trace', 'dir', 'table', 'group']) {
     define(console, name, print);
   }
+  for (const name of ['groupEnd', 'time', 'timeEnd', 'count']) define(console, name, () => {});
   define(console, 'assert', (holds: unknown, ...args: unknown[]) => {
     if (!holds) print('Assertion failed', ...args);
   });
@@ -128,10 +138,6 @@ function installLocale(): void {
         : unavailable(`${name} with this locale`, `use ${plain}`);
     });
   }
-  define(String.prototype, 'normalize', function (this: string) {
-    if (/^[\0-\x7f]*$/.test(this)) return String(this);
-    return unavailable('normalize of non-ASCII text', 'normalize it in the client');
-  });
   const ranks = Array.from({ length: 128 }, (_, code) =>
     COLLATION.indexOf(String.fromCharCode(code).toLowerCase()),
   );

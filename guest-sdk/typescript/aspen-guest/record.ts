@@ -4,7 +4,11 @@
 // write the same bytes. The type picks the encoding: a bigint is an integer, a number is a float.
 // A map is read as an object if all of its keys are strings, otherwise as a Map. A field that is
 // `undefined` is omitted, so it reads back as `undefined`.
-import { fromUtf8, isPlain, named, refuse, within } from './values.ts';
+//
+// The engine converts the usual values. This code converts the others, explains the errors, and
+// serves the test harness.
+import { native } from './native.ts';
+import { fromUtf8, isPlain, named, refuse, toUtf8, within } from './values.ts';
 
 const PREFIX = [0xd9, 0xd9, 0xf7];
 
@@ -18,10 +22,10 @@ const [FALSE, TRUE, NULL, FLOAT16, FLOAT32, FLOAT64] = [0xf4, 0xf5, 0xf6, 0xf9, 
 
 const UINT64_MAX = (1n << 64n) - 1n;
 
-const encoder = new TextEncoder();
-
 /** Returns the bytes of a value. Throws, with its path, for a part that the format cannot hold. */
 export function encodeRecord(value: unknown): Uint8Array {
+  const encoded = native.encodeRecord(value);
+  if (encoded) return encoded;
   const bytes = new Uint8Array(256);
   bytes.set(PREFIX);
   const to = { bytes, view: new DataView(bytes.buffer), at: PREFIX.length, end: bytes.length };
@@ -31,6 +35,8 @@ export function encodeRecord(value: unknown): Uint8Array {
 
 /** Returns the value that `encodeRecord` wrote. Throws for any other bytes. */
 export function decodeRecord(bytes: Uint8Array): unknown {
+  const decoded = native.decodeRecord(bytes);
+  if (decoded !== undefined) return decoded;
   if (PREFIX.some((byte, at) => bytes[at] !== byte)) throw new Error('the prefix is missing');
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   const from = { bytes, view, at: PREFIX.length, end: bytes.length };
@@ -41,6 +47,8 @@ export function decodeRecord(bytes: Uint8Array): unknown {
 
 /** Returns one CBOR item, without the prefix. */
 export function encodeItem(value: unknown): Uint8Array {
+  const encoded = native.encodeItem(value);
+  if (encoded) return encoded;
   const to = cursorOf(new Uint8Array(256));
   write(to, value, 1);
   return to.bytes.subarray(0, to.at);
@@ -65,8 +73,6 @@ function cursorOf(bytes: Uint8Array): Cursor {
   return { bytes, view, at: 0, end: bytes.length };
 }
 
-// A function call costs thousands of units of fuel in the interpreter, so this code makes few.
-
 /** A position in a buffer of `end` bytes. */
 type Cursor = { bytes: Uint8Array; view: DataView; at: number; end: number };
 
@@ -76,7 +82,7 @@ const HEAD_BYTES_MAX = 9;
 function write(to: Cursor, value: unknown, depth: number): void {
   if (to.at + HEAD_BYTES_MAX > to.end) grow(to, 0);
   if (typeof value === 'string' && value.isWellFormed()) {
-    writeString(to, TEXT, encoder.encode(value));
+    writeString(to, TEXT, toUtf8(value));
   } else if (typeof value === 'bigint') {
     if (value >= 0n && value <= UINT64_MAX) writeHead(to, UNSIGNED, value);
     else writeNegativeOrBig(to, value);

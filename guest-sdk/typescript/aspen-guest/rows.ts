@@ -1,32 +1,35 @@
-// Converts between objects and the arrays of values that `aspen:function/tables` exchanges.
+// The fields of a table, and the conversion of an object to the array of values that the host takes.
 //
-// Guarantees that the declared type selects each JavaScript type. Out of scope: checking scalars,
-// which the host does for far less fuel. It also stores a whole `number` as an integer if the
-// schema says so.
+// The engine decodes the rows that are read. Out of scope: checking scalars, which the host does
+// for far less fuel.
+import { native } from './native.ts';
 import { encodeRow } from './record.ts';
-import { fromUtf8, refuse, toUtf8, within } from './values.ts';
+import { type Type, innerOf, memberOf, snakeCase } from './types.ts';
+import { refuse, within } from './values.ts';
 
 /** A conversion. It is `undefined` if values need none, which saves a function call per field. */
 type Convert = ((value: any) => unknown) | undefined;
 
-/** The type of a field whose values are `Value`. */
+/** The type of a field, a parameter or a result whose values are `Value`. */
 export class Column<Value = unknown> {
   /** Exists only for type inference. */
   declare readonly value: Value;
-  /** The type in a schema. */
-  readonly type: string | object;
-  readonly read: Convert;
+  readonly type: Type;
   readonly write: Convert;
 
-  constructor(type: string | object, read?: Convert, write?: Convert) {
+  constructor(type: Type, write?: Convert) {
     this.type = type;
-    this.read = read;
     this.write = write;
   }
 
-  /** Sets the value of the field in rows that are written without it. */
+  /** Sets the value of the field in new rows that are written without it. */
   default(value: Value): Defaulted<Value> {
     return { value, column: this };
+  }
+
+  /** Names a record, a variant, an enum or flags in the WIT, and so in generated clients. */
+  named(name: string): Column<Value> {
+    return new Column({ ...this.type, name }, this.write);
   }
 }
 
@@ -56,16 +59,15 @@ type Flat<T> = { [Name in keyof T]: T[Name] } & {};
 /** The conversions for the fields of a table or a record. */
 export class RowCodec {
   readonly names: string[];
-  /** The names in the schema, in snake case as in the other SDKs. */
-  readonly stored: string[];
   readonly columns: Column[];
-  /** Converts the values in a message. It is generated, because a loop would cost more fuel. */
-  readonly read: (values: unknown[]) => any;
+  /** The type of a row. Its fields are stored in snake case, as in the other SDKs. */
+  readonly type: Type;
+  readonly #layout;
   readonly #fields: Fields;
   /** The default of each field, as the host receives it, or null. */
   readonly #defaults: unknown[];
 
-  constructor(fields: Fields, isNested = false) {
+  constructor(fields: Fields) {
     const all = Object.values(fields);
     this.names = Object.keys(fields);
     this.columns = all.map((field) => (field instanceof Column ? field : field.column));
@@ -73,41 +75,33 @@ export class RowCodec {
       field instanceof Column ? null : convert(field.column.write, field.value),
     );
     this.#fields = fields;
-    this.stored = this.names.map(snakeCase);
-    // A nested record is stored in the order of the bytes of its names.
-    const keys = this.stored.map((name) => String.fromCharCode(...toUtf8(name)));
-    if (new Set(keys).size < keys.length)
+
+    if (this.names.includes('__proto__')) throw new TypeError('a field cannot be named __proto__');
+    if (new Set(this.names.map(snakeCase)).size < this.names.length)
       throw new TypeError(`two of the fields ${this.names.join(', ')} are the same in snake case`);
-    const order = isNested ? [...keys].sort() : keys;
-    const properties = this.names.map((name, at) => {
-      const value = `values[${order.indexOf(keys[at]!)}]`;
-      const key = name === '__proto__' ? '["__proto__"]' : JSON.stringify(name);
-      return `${key}: ${this.columns[at]!.read ? `read${at}(${value})` : value}`;
+    const member = (name: string, at: number) =>
+      memberOf(name, this.columns[at]!.type, snakeCase(name));
+    this.type = { kind: 'row', members: this.names.map(member) };
+    this.#layout = native.compile(this.type);
+  }
+
+  /** Returns the type of a record with these fields. */
+  toRecord(): Column<any> {
+    const { members } = this.type;
+    return new Column({ kind: 'record', members }, (object) => {
+      const values = this.write(object, false);
+      return Object.fromEntries(members.map(({ stored }, at) => [stored, values[at]]));
     });
-    const readers = all.map((_, at) => `read${at}`);
-    const build = new Function(...readers, `return (values) => ({ ${properties.join()} })`);
-    this.read = build(...this.columns.map(({ read }) => read));
   }
 
   /** Returns the fields as a schema lists them. */
   schema(renamed?: Map<string, unknown>): object[] {
-    return this.names.map((name, at) => ({
-      name: this.stored[at],
-      type: this.columns[at]!.type,
-      default: defaultOf(this.columns[at]!, this.#defaults[at]),
-      renamed_from: renamed?.has(name) ? [snakeCase(renamed.get(name))] : undefined,
+    return this.type.members.map(({ key, stored, type }, at) => ({
+      name: stored,
+      type: schemaOf(type!),
+      default: defaultOf(type!, this.#defaults[at]),
+      renamed_from: renamed?.has(key) ? [snakeCase(renamed.get(key))] : undefined,
     }));
-  }
-
-  /** Like `read`, for the values of the fields at `positions`. */
-  readSome(values: unknown[], positions: number[]): any {
-    const row: Record<string, unknown> = {};
-    for (let index = 0; index < positions.length; index += 1) {
-      const at = positions[index]!;
-      const { read } = this.columns[at]!;
-      row[this.names[at]!] = read ? read(values[index]) : values[index];
-    }
-    return row;
   }
 
   /** Returns a migrated row as it will be read: with its defaults, and without other fields. */
@@ -115,30 +109,33 @@ export class RowCodec {
     const entries = positions.map((at) => {
       const name = this.names[at]!;
       const { type } = this.columns[at]!;
-      const isOption = typeof type === 'object' && 'option' in type;
+      const isOption = type.kind === 'option';
       const given = row[name] ?? undefined;
       const preset: any = isOption && name in row ? undefined : this.#fields[name]!.value;
       // Rows must not share a mutable default.
       const copy = typeof preset === 'object' ? (preset.slice?.() ?? { ...preset }) : preset;
-      const isWide = /^(\{"option":)?"[su]64"/.test(JSON.stringify(type));
+      const { kind } = isOption ? innerOf(type) : type;
+      const isWide = kind === 'u64' || kind === 's64';
       return [name, isWide && given !== undefined ? BigInt(given) : (given ?? copy)];
     });
     return Object.fromEntries(entries);
   }
 
-  encode(row: unknown): Uint8Array {
-    return encodeRow(this.write(row), this.names);
+  encode(row: unknown, hasDefaults: boolean): Uint8Array {
+    const values = this.write(row, hasDefaults);
+    return native.encodeRow(this.#layout, values) ?? encodeRow(values, this.names);
   }
 
   /** `known` lists the properties that are certainly not misspelled fields. */
-  write(row: any, known = this.names): unknown[] {
+  write(row: any, hasDefaults: boolean, known = this.names): unknown[] {
     if (typeof row !== 'object' || row === null) refuse(row, 'expected an object');
     const { names, columns } = this;
     const values = [];
     for (let at = 0; at < names.length; at += 1) {
       const value = row[names[at]!];
       if (value === undefined) {
-        values[at] = this.#missing(row, at, known);
+        const usesDefault = this.#isOmitted(row, at, known) && hasDefaults;
+        values[at] = usesDefault ? this.#defaults[at] : null;
         continue;
       }
       const { write } = columns[at]!;
@@ -151,65 +148,55 @@ export class RowCodec {
     return values;
   }
 
-  #missing(row: object, at: number, known: string[]): unknown {
+  /** Returns false for a field that is `undefined` because it is an empty option. */
+  #isOmitted(row: object, at: number, known: string[]): boolean {
     const name = this.names[at]!;
-    const { type } = this.columns[at]!;
-    if (name in row) {
-      // An empty option that was read must stay empty when it is written back.
-      if (typeof type === 'object' && 'option' in type) return null;
-    } else {
-      // As in a WIT record, an omitted field together with a surplus one suggests a typo.
-      for (const key in row) {
-        if (!known.includes(key)) refuse(row, `it has the unknown field ${key} and no ${name}`);
-      }
+    if (name in row) return this.columns[at]!.type.kind !== 'option';
+    // As in a WIT record, an omitted field together with a surplus one suggests a typo.
+    for (const key in row) {
+      if (!known.includes(key)) refuse(row, `it has the unknown field ${key} and no ${name}`);
     }
-    return this.#defaults[at];
+    return true;
   }
-}
-
-/** Returns a default as a schema states it. A timestamp is RFC 3339 text. */
-function defaultOf({ type }: Column, value: unknown): unknown {
-  if (typeof value !== 'bigint' || !JSON.stringify(type).includes('"timestamp"'))
-    return toJson(value);
-  const micros = ((value % 1000n) + 1000n) % 1000n;
-  const text = new Date(Number((value - micros) / 1000n)).toISOString();
-  return text.replace('Z', `${String(micros).padStart(3, '0')}Z`);
-}
-
-/** The message from the host that is being converted. Byte strings refer to it. */
-let message: Uint8Array;
-
-/** Parses a message from the host, and passes its JSON to `read`, which may convert its rows. */
-export function receive<Result>(bytes: Uint8Array, read: (json: any) => Result): Result {
-  const outer = message;
-  message = bytes;
-  try {
-    return read(JSON.parse(fromUtf8(bytes.subarray(offsetAt(bytes, 0)))));
-  } finally {
-    message = outer;
-  }
-}
-
-/** Converts a byte string in the current message. */
-export function readBytes(span: [start: number, end: number]): Uint8Array {
-  return new Uint8Array(message.subarray(span[0], span[1]));
-}
-
-/** Returns an element of an array of little-endian 32-bit offsets. */
-export function offsetAt(bytes: Uint8Array, index: number): number {
-  const at = 4 * index;
-  return bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24);
-}
-
-/** Returns the stored name of a field: `unitPrice` is `unit_price`. */
-export function snakeCase(name: unknown): string {
-  const boundary = /(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])/g;
-  return String(name).replace(boundary, '_').toLowerCase();
 }
 
 /** Applies a conversion, if there is one. */
 export function convert(conversion: Convert, value: unknown): unknown {
   return conversion ? conversion(value) : value;
+}
+
+/** Returns a type in the notation of a schema. */
+function schemaOf(type: Type): unknown {
+  const { kind, members } = type;
+  const types = members.map((member) => member.type && schemaOf(member.type));
+  switch (kind) {
+    case 'decimal':
+      return { decimal: type.digits ?? null };
+    case 'option':
+    case 'list':
+      return { [kind]: types.at(-1) };
+    case 'map':
+      return { map: schemaOf(innerOf(innerOf(type))) };
+    case 'tuple':
+      return { tuple: types };
+    case 'enum':
+    case 'flags':
+      return { [kind]: members.map(({ stored }) => stored) };
+    case 'record':
+    case 'variant':
+      return { [kind]: Object.fromEntries(members.map(({ stored }, at) => [stored, types[at]])) };
+    default:
+      return kind;
+  }
+}
+
+/** Returns a default as a schema states it. A timestamp is RFC 3339 text. */
+function defaultOf(type: Type, value: unknown): unknown {
+  const { kind } = type.kind === 'option' ? innerOf(type) : type;
+  if (typeof value !== 'bigint' || kind !== 'timestamp') return toJson(value);
+  const micros = ((value % 1000n) + 1000n) % 1000n;
+  const text = new Date(Number((value - micros) / 1000n)).toISOString();
+  return text.replace('Z', `${String(micros).padStart(3, '0')}Z`);
 }
 
 /** Returns a default in the notation of a schema. The host refuses nonempty collections. */

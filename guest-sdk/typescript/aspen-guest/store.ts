@@ -3,15 +3,38 @@
 // A call sees its own writes and none from later calls. Keys are 1 to 1,024 bytes, and values are
 // at most 1 MiB. Exceeding a limit or accessing any other key aborts the call and discards
 // its writes. Strings are encoded as UTF-8. An argument of the wrong type causes a `TypeError`.
-import * as host from 'aspen:function/store@0.1.0';
-import type { Entry, Page, Versioned } from 'aspen:function/store@0.1.0';
-
 import { decodeJson, encodeJson } from './json.ts';
 import { type Bytes, Key, toBytes } from './keys.ts';
+import { native } from './native.ts';
 import { decodeRecord, encodeRecord } from './record.ts';
 import { isPlain, milliseconds, refuse } from './values.ts';
 
-export type { Bytes, Entry, Page, Versioned };
+export type { Bytes };
+
+/** A value with its version and revisions. */
+export interface Versioned {
+  value: Uint8Array;
+  /** The number of writes to the key since it was created: 1, 2, 3, ... */
+  version: bigint;
+  /** The revision that created the key. */
+  createRevision: bigint;
+  /** The revision that last modified the key, or the pending revision if this call wrote it. */
+  modRevision: bigint;
+}
+
+/** A key-value pair returned by a scan. */
+export interface Entry {
+  key: Uint8Array;
+  item: Versioned;
+}
+
+/** One page of a scan. */
+export interface Page {
+  /** The entries in key order, or in descending order for a reverse scan. */
+  entries: Entry[];
+  /** True if the page filled up before the end of the range. Resume after the last key. */
+  more: boolean;
+}
 
 const PAGE_FIRST = 4;
 const PAGE_MAX = 1000;
@@ -21,31 +44,28 @@ const written: Uint8Array[] = [];
 
 /** Returns the value of a key, if the key exists. */
 export function get(key: Bytes): Uint8Array | undefined {
-  const found = host.getValue(toBytes(key));
-  return found && new Uint8Array(found);
+  return native.getValue(toBytes(key));
 }
 
 /** Returns a key's value, version and revisions, if the key exists. */
 export function getVersioned(key: Bytes): Versioned | undefined {
-  const found = host.get(toBytes(key));
-  return found && ownVersioned(found);
+  return native.get(toBytes(key));
 }
 
 /** Returns the values of up to 1,024 keys, in the order given. */
 export function getMany(keys: Bytes[]): (Versioned | undefined)[] {
-  const all = host.getMany(keys.map((key) => toBytes(key)));
-  return Array.from(all, (found) => found && ownVersioned(found));
+  return native.getMany(keys.map((key) => toBytes(key)));
 }
 
 /** Returns true if a key exists. This is cheaper than reading its value. */
 export function exists(key: Bytes): boolean {
-  return host.exists(toBytes(key));
+  return native.exists(toBytes(key));
 }
 
 /** Creates or replaces a key. A call writes at most 1,024 keys and 4 MiB of keys and values. */
 export function put(key: Bytes, value: Bytes): void {
   const bytes = toBytes(key);
-  host.put(bytes, toBytes(value, 'value'));
+  native.put(bytes, toBytes(value, 'value'));
   written.push(bytes);
 }
 
@@ -53,19 +73,19 @@ export function put(key: Bytes, value: Bytes): void {
 export function putWithTtl(key: Bytes, value: Bytes, ttlMs: number): void {
   const ttl = milliseconds(ttlMs, 'ttlMs');
   put(key, value);
-  host.expire(toBytes(key), ttl);
+  native.expire(toBytes(key), ttl);
 }
 
 /** Gives a key a TTL, which a later put removes. Returns false if the key does not exist. */
 export function expire(key: Bytes, ttlMs: number): boolean {
   written.push(toBytes(key));
-  return host.expire(toBytes(key), milliseconds(ttlMs, 'ttlMs'));
+  return native.expire(toBytes(key), milliseconds(ttlMs, 'ttlMs'));
 }
 
 /** Removes a key. Returns true if the key existed. */
 function remove(key: Bytes): boolean {
   written.push(toBytes(key));
-  return host.delete(toBytes(key));
+  return native.delete(toBytes(key));
 }
 
 export { remove as delete };
@@ -88,13 +108,12 @@ export function scan(start: Bytes = '', end?: Bytes, options: ScanOptions = {}):
   const { reverse = false, limit = PAGE_MAX } = checkOptions(options, ['reverse', 'limit']);
   if (!Number.isSafeInteger(limit) || limit < 0)
     refuse(limit, 'expected a non-negative integer', 'limit');
-  const { entries, more } = host.scan(
+  return native.scan(
     toBytes(start),
     end === undefined ? undefined : toBytes(end),
     reverse,
     Math.min(limit, PAGE_MAX),
   );
-  return { entries: Array.from(entries, ownEntry), more };
 }
 
 /**
@@ -113,14 +132,14 @@ export function* range(
   let beyond = end === undefined ? undefined : toBytes(end);
   let limit = PAGE_FIRST;
   for (;;) {
-    const page = host.scan(first, beyond, reverse, limit);
+    const page = native.scan(first, beyond, reverse, limit);
     let seen = written.length;
     let isStale = false;
     limit = Math.min(2 * limit, PAGE_MAX);
     for (const entry of page.entries) {
-      if (reverse) beyond = entry.key;
+      if (reverse) beyond = entry.key.slice();
       else first = Uint8Array.of(...entry.key, 0);
-      yield ownEntry(entry);
+      yield entry;
       const isAhead = (key: Uint8Array) =>
         compare(first, key) <= 0 && (!beyond || compare(key, beyond) < 0);
       isStale = written.slice(seen).some(isAhead);
@@ -201,17 +220,6 @@ export function getJson<T = unknown>(key: Bytes): T | undefined {
 /** Stores a value as JSON. Throws for unsupported values such as NaN, a `Map` or a `Date`. */
 export function putJson(key: Bytes, value: unknown): void {
   put(key, encodeJson(value));
-}
-
-// The bindings run in another realm: their arrays fail `instanceof Uint8Array`, here and in
-// libraries. So everything that the host returns is copied into this realm.
-
-function ownVersioned({ value, version, createRevision, modRevision }: Versioned): Versioned {
-  return { value: new Uint8Array(value), version, createRevision, modRevision };
-}
-
-function ownEntry({ key, item }: Entry): Entry {
-  return { key: new Uint8Array(key), item: ownVersioned(item) };
 }
 
 function getDecoded(key: Bytes, format: string, decode: (bytes: Uint8Array) => unknown): unknown {

@@ -3,22 +3,46 @@
 // The types of rows, keys and selections are inferred from the declaration. A rejected operation
 // throws a `TableError` and writes nothing. Out of scope: key layout, index maintenance and schema
 // checks, which are the host's work.
-import * as host from 'aspen:function/tables@0.1.0';
-
-import { isInCall } from './entry.ts';
+import { type Layout, native } from './native.ts';
 import { encodeItem } from './record.ts';
-import { type Defaulted, type Fields, RowCodec, type Shape } from './rows.ts';
-import { offsetAt, readBytes, receive, snakeCase } from './rows.ts';
+import { type Column, type Defaulted, type Fields, RowCodec, type Shape } from './rows.ts';
+import { type Signature, type Type, innerOf, memberOf, optionOf } from './types.ts';
+import { snakeCase, typeOf } from './types.ts';
 import { Refusal, refuse, within } from './values.ts';
 
-/** Receives each schema. It exists only while build.mjs lists the tables. */
-declare const aspenDeclare: ((schema: object) => void) | undefined;
+/** The numbers of the operations of `aspen:function/tables`. */
+const [GET, INSERT, UPDATE, UPSERT, DELETE, SCAN, TOTAL, NEXT_ID, GET_MANY] = [
+  0, 1, 2, 3, 4, 5, 6, 7, 8,
+];
+
+/** The outputs that do not depend on the table. Counts and sums are read as their digits. */
+const BOOLEAN = native.compile(typeOf('bool'));
+const ID = native.compile(typeOf('u64'));
+const COUNT_AND_SUM = native.compile(typeOf('tuple', typeOf('decimal'), typeOf('decimal')));
+const TABLE_NAME = native.compile(typeOf('tuple', typeOf('string')));
 
 /** Pages start small, because a loop that writes discards the rest of each page. */
 const PAGE_FIRST = 4;
 const PAGE_MAX = 256;
 
+/** The most keys that the host reads in one operation. */
+const KEYS_MAX = 1000;
+
 const declared = new Map<string, Source>();
+
+/** @internal The schemas of the tables that have been declared. */
+export const schemas: { name: string; previous?: object; [part: string]: unknown }[] = [];
+
+/** @internal The export through which an upload runs the migration functions. */
+export const MIGRATE: Signature = {
+  key: 'aspenMigrate',
+  name: 'aspen-migrate',
+  params: typeOf('tuple', typeOf('bytes')),
+  result: {
+    kind: 'result',
+    members: [memberOf('ok', typeOf('bytes')), memberOf('err', typeOf('string'))],
+  },
+};
 
 /** The number of iterators so far. */
 let iterators = 0n;
@@ -37,7 +61,7 @@ export function table<
   const Indexes extends Record<string, Index<keyof F>> = {},
   Old extends Fields = {},
 >(name: string, declaration: Declaration<F, Tag, Key, Indexes, Old>): Typed<F, Tag, Key, Indexes> {
-  if (isInCall()) throw new Error(`declare table ${name} at the top level of a module`);
+  if (native.isInCall()) throw new Error(`declare table ${name} at the top level of a module`);
   if (declared.has(name)) throw new Error(`two tables are named ${name}`);
   const { fields, tag, key = [], indexes = {}, version = 1, previous, migrate } = declaration;
   if (!previous !== !migrate) throw new TypeError(`table ${name} needs both previous and migrate`);
@@ -46,32 +70,29 @@ export function table<
     if (!Object.hasOwn(fields, field)) throw new TypeError(`table ${name} has no field ${field}`);
   const source = new Source(name, fields, previous, migrate);
   const result: any = new Table(source);
-  const schemas = Object.entries<Index<unknown>>(indexes).map(([index, options]) => {
+  const indexSchemas = Object.entries<Index<unknown>>(indexes).map(([index, options]) => {
     if (index in result) throw new TypeError(`index ${index} of ${name} has the name of a method`);
     const Selection: new (query: Query) => unknown = options.count || options.sum ? Groups : Select;
     const summed = source.codec.columns[source.codec.names.indexOf(options.sum as string)];
-    const toSum = summed && (JSON.stringify(summed.type).includes('decimal') ? String : BigInt);
-    result[index] = (...equal: unknown[]) =>
-      new Selection({ ...queryOf(source, index, equal), toSum });
+    const toSum = summed && (isDecimal(summed.type) ? String : BigInt);
+    const stored = snakeCase(index);
+    result[index] = (...equal: unknown[]) => new Selection(queryOf(source, stored, equal, toSum));
     return indexSchema(index, options);
   });
   declared.set(name, source);
-  if (typeof aspenDeclare === 'function') {
-    aspenDeclare({
-      name,
-      version,
-      fields: source.codec.schema(renamed),
-      key: [tag, ...key].map(snakeCase),
-      replicated: declaration.replicated,
-      encoding: 'json',
-      indexes: schemas,
-      previous: source.previous && { export: 'aspen-migrate', fields: source.previous.schema() },
-    });
-  }
+  schemas.push({
+    name,
+    version,
+    fields: source.codec.schema(renamed),
+    key: [tag, ...key].map(snakeCase),
+    replicated: declaration.replicated,
+    indexes: indexSchemas,
+    previous: source.previous && { export: MIGRATE.name, fields: source.previous.schema() },
+  });
   return result;
 }
 
-/** The schema of a table. Fields are stored under their names in snake case. */
+/** The schema of a table. Fields and indexes are stored under their names in snake case. */
 export interface Declaration<F extends Fields, Tag, Key, Indexes, Old extends Fields> {
   /** The type of each field, from `t`. */
   fields: F;
@@ -134,16 +155,19 @@ export class TableError extends Error {
 
 /** A declared table. `Key` starts with the tag. A `NewRow` may omit fields that have defaults. */
 export class Table<Row, NewRow, Key extends unknown[]> {
+  /** The type of a row, for a function's parameters and results: `t.list(bookings.row)`. */
+  readonly row: Column<Row>;
   readonly #source: Source;
 
   constructor(source: Source) {
+    this.row = source.codec.toRecord().named(source.name);
     this.#source = source;
   }
 
   /** Returns the row with this primary key. Changing the object does not change the table. */
   get(...key: Key): Row | undefined {
     const source = this.#source;
-    return source.execute('get', key, (found) => source.read(found));
+    return source.execute(GET, key, source.rowLayout);
   }
 
   /** Returns the row, or `undefined`, for each primary key. */
@@ -161,28 +185,31 @@ export class Table<Row, NewRow, Key extends unknown[]> {
 
   /** Adds a row. Throws `duplicate` if its primary key exists. */
   insert(row: NewRow): void {
-    this.#source.write('insert', row);
+    this.#source.write(INSERT, row);
   }
 
-  /** Replaces the row with the same primary key. Throws `not-found` if there is none. */
+  /**
+   * Replaces the row with the same primary key. Throws `not-found` if there is none. Defaults do
+   * not apply: an omitted option is empty, and any other omitted field is `invalid`.
+   */
   update(row: Row): void {
-    this.#source.write('update', row);
+    this.#source.write(UPDATE, row);
   }
 
   /** Adds a row, or replaces the row with the same primary key. */
   upsert(row: NewRow): void {
-    this.#source.write('upsert', row);
+    this.#source.write(UPSERT, row);
   }
 
   /** Deletes the row with this primary key. Returns true if it existed. */
   delete(...key: Key): boolean {
     this.#source.writes += 1;
-    return this.#source.execute('delete', key, Boolean);
+    return this.#source.execute(DELETE, key, BOOLEAN);
   }
 
   /** Returns the next number of the tag's sequence: 1, 2, 3, ... */
   nextId(tag: Key[0]): bigint {
-    return this.#source.execute('next-id', [tag], BigInt);
+    return this.#source.execute(NEXT_ID, [tag], ID);
   }
 
   /** Selects the rows whose primary key starts with these values, in the order of that key. */
@@ -247,8 +274,8 @@ export class Select<Row, Field = never> {
     if (!Number.isSafeInteger(limit) || limit < 0)
       refuse(limit, 'expected a non-negative integer', 'limit');
     const scan = new Scan<Row>(this.#query);
-    const rows: Row[] = [];
-    for (let row; rows.length < limit && (row = scan.read(limit - rows.length)); ) rows.push(row);
+    let rows: Row[] = [];
+    while (rows.length < limit && scan.more) rows = rows.concat(scan.readPage(limit - rows.length));
     return { rows, cursor: scan.more ? scan.cursor : undefined };
   }
 
@@ -284,21 +311,22 @@ export class Groups<Field = never, Sum = bigint> {
 
   #total(): unknown[] {
     const { source, index, equal, lower, upper } = this.#query;
-    return source.execute('total', [index, equal, lower, upper], (total) => total);
+    return source.execute(TOTAL, [index, equal, lower, upper], COUNT_AND_SUM);
   }
 }
 
 /** @internal Converts `[table, [ROW...]]` of the previous version to `[ROW...]`. */
-export function aspenMigrate(input: Uint8Array): Uint8Array {
-  return receive(input, ([name, rows]: [string, unknown[][]]) => {
-    const source = declared.get(name);
-    if (!source?.previous) throw `table ${name} has no migration function`;
-    try {
-      return encodeItem(rows.map((values) => source.migrate(values).values));
-    } catch (error) {
-      throw within(error, name);
-    }
-  });
+export function migrateRows(input: Uint8Array): Uint8Array {
+  const [name] = native.decodeRows(TABLE_NAME, input);
+  const source = declared.get(name);
+  if (!source?.previous) throw `table ${name} has no migration function`;
+  const batch = typeOf('tuple', typeOf('string'), typeOf('list', source.previous.type));
+  const [, rows] = native.decodeRows(native.compile(batch), input);
+  try {
+    return encodeItem(rows.map((old: unknown) => source.migrate(old).values));
+  } catch (error) {
+    throw within(error, name);
+  }
 }
 
 /** A table with the methods for its indexes. */
@@ -346,53 +374,71 @@ interface Query {
   lower: Bound;
   upper: Bound;
   reverse: boolean;
-  toSum?: ((json: any) => unknown) | undefined;
+  toSum: ((digits: any) => unknown) | undefined;
   /** The positions of the fields to read, unless all are wanted. */
   positions?: number[];
   cursor?: Uint8Array | undefined;
 }
 
+/** The layouts of the outputs that have several rows. */
+interface ListLayouts {
+  /** `[more, CURSORS, [ROW...]]` */
+  page: Layout;
+  /** A ROW or null for each key. */
+  many: Layout;
+}
+
 /** The untyped operations on one table. */
 class Source {
+  readonly name: string;
   readonly codec: RowCodec;
   readonly previous: RowCodec | undefined;
+  /** The layout of a ROW or null. */
+  readonly rowLayout: Layout;
   /** The number of row writes so far, by which a scan detects that its page may be stale. */
   writes = 0;
-  readonly #name: string;
   readonly #migrate: ((old: any) => unknown) | undefined;
   /** The fields of both versions. `{ ...old }` may carry fields that the new version drops. */
   readonly #known: string[];
+  /** The layouts for all fields, and for each list of positions that has been read. */
+  readonly #layouts = new Map<string | undefined, ListLayouts>();
 
   constructor(name: string, fields: Fields, previous?: Fields, migrate?: (old: any) => unknown) {
+    this.name = name;
     this.codec = new RowCodec(fields);
     this.previous = previous && new RowCodec(previous);
-    this.#name = name;
     this.#migrate = migrate;
     this.#known = Object.keys({ ...fields, ...previous });
+    this.rowLayout = native.compile(optionOf(this.#rowType()));
+    this.layouts();
   }
 
-  /** Converts a ROW or null of the current message. */
-  read(found: any, positions?: number[]): any {
-    if (found === null) return undefined;
-    if (found.length === undefined)
-      return this.codec.complete(this.migrate(found.previous).row, positions);
-    return positions ? this.codec.readSome(found, positions) : this.codec.read(found);
-  }
-
-  /** Converts a list of them in place. */
-  readAll(rows: any[], positions?: number[]): any[] {
-    const { read } = this.codec;
-    for (let at = 0, { length } = rows; at < length; at += 1) {
-      const found = rows[at];
-      rows[at] = !positions && found?.length ? read(found) : this.read(found, positions);
+  /** Returns the layouts for the fields at `positions`, or else for all fields. */
+  layouts(positions?: number[]): ListLayouts {
+    const key = positions?.join();
+    if (!this.#layouts.has(key)) {
+      const row = this.#rowType(positions);
+      const page = typeOf('tuple', typeOf('bool'), typeOf('bytes'), typeOf('list', row));
+      const many = typeOf('list', optionOf(row));
+      this.#layouts.set(key, { page: native.compile(page), many: native.compile(many) });
     }
-    return rows;
+    return this.#layouts.get(key)!;
+  }
+
+  #rowType(positions?: number[]): Type {
+    const { members } = this.codec.type;
+    return {
+      kind: 'row',
+      members: positions?.map((at) => members[at]!) ?? members,
+      previous: this.previous?.type,
+      migrate: (old) => this.codec.complete(this.migrate(old).row, positions),
+    };
   }
 
   positions(fields: PropertyKey[]): number[] {
     return fields.map((field) => {
       const at = this.codec.names.indexOf(field as string);
-      if (at < 0) throw new TypeError(`table ${this.#name} has no field ${String(field)}`);
+      if (at < 0) throw new TypeError(`table ${this.name} has no field ${String(field)}`);
       return at;
     });
   }
@@ -400,50 +446,44 @@ class Source {
   getMany(keys: readonly unknown[], positions?: number[]): any[] {
     let rows: any[] = [];
     while (rows.length < keys.length) {
-      const batch = keys.slice(rows.length, rows.length + PAGE_MAX);
+      const batch = keys.slice(rows.length, rows.length + KEYS_MAX);
       const input = [batch, positions?.map(BigInt) ?? null];
-      rows = rows.concat(this.execute('get-many', input, (all) => this.readAll(all, positions)));
+      rows = rows.concat(this.execute(GET_MANY, input, this.layouts(positions).many));
     }
     return rows;
   }
 
-  migrate(values: unknown[]): { row: unknown; values: unknown[] } {
-    const row = this.#migrate!(this.previous!.read(values));
+  migrate(old: unknown): { row: unknown; values: unknown[] } {
+    const row = this.#migrate!(old);
     try {
-      return { row, values: this.codec.write(row, this.#known) };
+      return { row, values: this.codec.write(row, true, this.#known) };
     } catch (error) {
-      throw this.#invalid(error);
+      throw this.#tableError(error);
     }
   }
 
-  write(operation: host.Write, row: unknown): void {
+  write(operation: number, row: unknown): void {
     this.writes += 1;
-    this.#call(operation, row, this.codec);
-  }
-
-  execute<Result>(operation: host.Operation, input: unknown[], read: (json: any) => Result) {
-    // A copy in this realm: see store.ts.
-    return receive(new Uint8Array(this.#call(operation, input)), read);
-  }
-
-  #call(operation: host.Operation, input: unknown, codec?: RowCodec): Uint8Array {
-    let bytes;
     try {
-      bytes = codec ? codec.encode(input) : encodeItem(input);
+      native.execute(this.name, operation, this.codec.encode(row, operation !== UPDATE), undefined);
     } catch (error) {
-      throw this.#invalid(error);
-    }
-    try {
-      return host.execute(this.#name, operation, bytes);
-    } catch (error) {
-      const { payload } = error as { payload?: { tag: TableError['kind']; val: string } };
-      throw payload ? new TableError(payload.tag, payload.val) : error;
+      throw this.#tableError(error);
     }
   }
 
-  #invalid(error: unknown): unknown {
+  execute(operation: number, input: unknown[], output: Layout): any {
+    try {
+      return native.execute(this.name, operation, encodeItem(input), output);
+    } catch (error) {
+      throw this.#tableError(error);
+    }
+  }
+
+  /** Converts the refusal of a value, or the host's rejection of an operation. */
+  #tableError(error: any): unknown {
+    if (error?.rejected) return new TableError(error.rejected, error.message);
     if (!(error instanceof Refusal)) return error;
-    error.prepend(this.#name);
+    error.prepend(this.name);
     return new TableError('invalid', error.message);
   }
 }
@@ -474,7 +514,9 @@ class Scan<Row> {
   get cursor(): Uint8Array | undefined {
     if (this.#count === 0) return this.#start;
     const all = this.#cursors!;
-    return all.slice(offsetAt(all, this.#count - 1), offsetAt(all, this.#count));
+    const offsets = new DataView(all.buffer);
+    const offsetAt = (index: number) => offsets.getUint32(4 * index, true);
+    return all.slice(offsetAt(this.#count - 1), offsetAt(this.#count));
   }
 
   next(): IteratorResult<Row, undefined> {
@@ -489,16 +531,22 @@ class Scan<Row> {
     return this.#count < this.#rows.length ? this.#rows[this.#count++] : undefined;
   }
 
+  /** Returns up to `limit` further rows. */
+  readPage(limit: number): Row[] {
+    this.#fetch(limit);
+    this.#count = this.#rows.length;
+    return this.#rows;
+  }
+
   #fetch(limit: number): void {
     const { source, index, equal, lower, upper, reverse, positions } = this.#query;
     const { cursor } = this;
     const input: unknown[] = [index, equal, lower, upper, reverse, BigInt(limit), cursor ?? null];
     input.push(this.#iterator, positions?.map(BigInt) ?? null);
-    source.execute('scan', input, (page) => {
-      this.#rows = source.readAll(page[2], positions);
-      this.#cursors = readBytes(page[1]);
-      this.more = page[0];
-    });
+    const page = source.execute(SCAN, input, source.layouts(positions).page);
+    this.more = page[0];
+    this.#cursors = page[1];
+    this.#rows = page[2];
     this.#start = cursor;
     this.#count = 0;
     this.#limit = Math.min(4 * limit, PAGE_MAX);
@@ -506,9 +554,18 @@ class Scan<Row> {
   }
 }
 
-function queryOf(source: Source, index: string | null, equal: unknown[]): Query {
+function isDecimal(type: Type): boolean {
+  return (type.kind === 'option' ? innerOf(type) : type).kind === 'decimal';
+}
+
+function queryOf(
+  source: Source,
+  index: string | null,
+  equal: unknown[],
+  toSum?: Query['toSum'],
+): Query {
   for (let at = 0; at < equal.length; at += 1) equal[at] ??= null;
-  return { source, index, equal, lower: null, upper: null, reverse: false };
+  return { source, index, equal, lower: null, upper: null, reverse: false, toSum };
 }
 
 function bounded(query: Query, { gt, gte, lt, lte, ...unknown }: Bounds<unknown>): Query {
@@ -531,5 +588,5 @@ function indexSchema(name: string, options: Index<unknown>): object {
   if (by && !sum) throw new TypeError(`index ${name}: only a sum has the option by`);
   const kind = sum ? { sum: snakeCase(sum) } : index ? 'index' : unique ? 'unique' : 'count';
   const fields = (index ?? unique ?? count ?? by ?? []).map(snakeCase);
-  return { name, kind, fields, descending: descending?.map(snakeCase), global };
+  return { name: snakeCase(name), kind, fields, descending: descending?.map(snakeCase), global };
 }

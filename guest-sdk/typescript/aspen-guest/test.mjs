@@ -6,8 +6,6 @@ import { fileURLToPath } from 'node:url';
 
 import { build } from 'rolldown';
 
-import { withoutHost } from './without-host.mjs';
-
 process.chdir(fileURLToPath(new URL('..', import.meta.url)));
 const tests = readdirSync('.').filter((name) => name.endsWith('.test.ts'));
 if (tests.length === 0) {
@@ -19,8 +17,6 @@ rmSync('build/tests', { recursive: true, force: true });
 await build({
   input: tests,
   platform: 'node',
-  // A test may import the pure parts of a module that also uses the host.
-  plugins: [withoutHost('work only in the component: use Harness.call')],
   logLevel: 'warn',
   output: { dir: 'build/tests', entryFileNames: '[name].mjs', sourcemap: true },
 });

@@ -3,22 +3,16 @@
 //
 // The harness keeps the keys, the time and the caller, and sends them with each call; Aspen's
 // docs/design/aspen-test.md describes the protocol. Out of scope: replication and access control.
-import type { Entry, Versioned } from 'aspen:function/store@0.1.0';
+import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 
+import type { Declared } from './functions.ts';
 import { decodeJson, encodeJson } from './json.ts';
 import { type Bytes, toBytes } from './keys.ts';
 import { decodeRecord, encodeRecord } from './record.ts';
+import type { Entry, Versioned } from './store.ts';
+import { type Signature, type Tagged, type Type, checked, checkedAt, innerOf } from './types.ts';
 import { named } from './values.ts';
-import {
-  type Signature,
-  type Tagged,
-  type Type,
-  camelCase,
-  casesOf,
-  checked,
-  isNullable,
-} from './wit.ts';
 
 /** The function returned its `err`. Nothing was written. */
 export class Aborted extends Error {
@@ -47,8 +41,20 @@ export class Faulted extends Error {
 /** The prefix of the records in which the engine keeps TTLs and timers, in hex. */
 const RESERVED = 'ff'.repeat(12);
 
-type Args<Work> = Work extends (...args: infer Args) => unknown ? Args : never;
-type Returned<Work> = Work extends (...args: never) => infer Result ? Awaited<Result> : never;
+type Args<Work> =
+  Work extends Declared<infer Named, any>
+    ? {} extends Named
+      ? [args?: Named]
+      : [args: Named]
+    : Work extends (...args: infer Args) => unknown
+      ? Args
+      : never;
+type Returned<Work> =
+  Work extends Declared<any, infer Result>
+    ? Result
+    : Work extends (...args: never) => infer Result
+      ? Awaited<Result>
+      : never;
 type Untyped = Record<string, (...args: unknown[]) => unknown>;
 
 /**
@@ -56,7 +62,7 @@ type Untyped = Record<string, (...args: unknown[]) => unknown>;
  *
  *     import type * as app from './app.ts';
  *     const shard = new Harness<typeof app>();
- *     assert.equal(await shard.call('add', 'hits', 2n), 2n);
+ *     assert.equal(await shard.call('add', { name: 'hits', amount: 2n }), 2n);
  */
 export class Harness<App = Untyped> {
   /** The revision of the last commit. */
@@ -86,8 +92,8 @@ export class Harness<App = Untyped> {
   }
 
   /**
-   * Calls an exported function and commits its writes. Calls run in the order in which they are
-   * made. Rejects with `Aborted` or `Faulted`.
+   * Calls an exported function and commits its writes. A declared function takes an object, like its
+   * handler. Calls run in the order in which they are made. Rejects with `Aborted` or `Faulted`.
    */
   call<Name extends keyof App & string>(
     name: Name,
@@ -210,21 +216,20 @@ export class Harness<App = Untyped> {
   }
 
   async #call(name: string, args: unknown[]): Promise<unknown> {
-    described ??= request<{ functions: Signature[] }>({ op: 'describe' });
-    const signature = (await described).functions.find((it) => camelCase(it.name) === name);
-    if (!signature) throw new TypeError(`the WIT world exports no function ${name}`);
+    signatures ??= JSON.parse(readFileSync('build/functions.json', 'utf8')).functions;
+    const signature = signatures!.find(({ key }) => key === name);
+    if (!signature) throw new TypeError(`the component exports no function ${name}`);
     const { params, result } = signature;
-    if (args.length > params.length)
-      throw new TypeError(`${name} takes ${params.length} arguments`);
+    const values = params.kind === 'record' ? byName(params, args) : byPosition(params, args);
     const response = await this.#request({
       op: 'call',
       function: signature.name,
-      args: params.map(({ name, ty }, index) => toWire(ty, named(name, checked(ty), args[index]))),
+      args: params.members.map(({ type }, at) => toWire(type!, values[at])),
     });
     this.#apply(response);
     if (result === null) return undefined;
     const value = fromWire(result, response.result);
-    if (typeof result === 'string' || !('Result' in result)) return value;
+    if (result.kind !== 'result') return value;
     const { tag, val } = value as Tagged;
     if (tag === 'err') throw new Aborted(val);
     return val;
@@ -244,7 +249,19 @@ interface CallResponse {
   deleted: string[];
 }
 
-let described: Promise<{ functions: Signature[] }> | undefined;
+let signatures: Signature[] | undefined;
+
+function byName(params: Type, [args = {}, ...surplus]: unknown[]): unknown[] {
+  if (surplus.length > 0) throw new TypeError('a declared function takes one object');
+  const object: any = named('args', (value) => checked(params, value), args);
+  return params.members.map(({ key }) => object[key]);
+}
+
+function byPosition({ members }: Type, args: unknown[]): unknown[] {
+  if (args.length > members.length)
+    throw new TypeError(`the function takes ${members.length} arguments`);
+  return members.map(({ name, type }, at) => checkedAt(name, type!, args[at]));
+}
 
 async function request<Response>(message: object): Promise<Response> {
   const path = process.env.ASPEN_TEST_SOCKET;
@@ -266,61 +283,88 @@ async function request<Response>(message: object): Promise<Response> {
 // In both conversions the type says which shape the value has.
 
 function toWire(type: Type, value: any): unknown {
-  if (type === 'Bool' || type === 'Char' || type === 'String') return value;
-  if (type === 'F32' || type === 'F64') {
-    const bytes = Buffer.alloc(8);
-    bytes.writeDoubleBE(type === 'F32' ? Math.fround(value) : value);
-    return toHex(bytes);
+  const { kind, members } = type;
+  switch (kind) {
+    case 'bool':
+      return value;
+    case 'f32':
+    case 'f64': {
+      const bytes = Buffer.alloc(8);
+      bytes.writeDoubleBE(kind === 'f32' ? Math.fround(value) : value);
+      return toHex(bytes);
+    }
+    case 'bytes':
+      return toHex(value);
+    case 'list':
+      if (innerOf(type).kind === 'u8') return toHex(value);
+      return value.map((item: unknown) => toWire(innerOf(type), item));
+    case 'map':
+      return Object.entries(value).map((entry) => toWire(innerOf(type), entry));
+    case 'tuple':
+      return members.map(({ type }, at) => toWire(type!, value[at]));
+    case 'record':
+      return Object.fromEntries(members.map((it) => [it.name, toWire(it.type!, value[it.key])]));
+    case 'enum':
+      return members.find(({ key }) => key === value)!.name;
+    case 'flags':
+      return members.filter(({ key }) => value[key]).map(({ name }) => name);
+    case 'option':
+      if (value === undefined) return { tag: 'none' };
+      return { tag: 'some', val: toWire(innerOf(type), value) };
+    case 'nested-option':
+    case 'variant':
+    case 'result': {
+      const { name, type } = members.find(({ key }) => key === value.tag)!;
+      return type ? { tag: name, val: toWire(type, value.val) } : { tag: name };
+    }
+    default:
+      return `${value}`;
   }
-  if (type === 'Decimal' || type === 'Timestamp' || type === 'Uuid')
-    return `${Object.values(value)[0]}`;
-  if (typeof type === 'string') return `${value}`;
-  if ('List' in type) {
-    return type.List === 'U8'
-      ? toHex(value)
-      : value.map((item: unknown) => toWire(type.List, item));
-  }
-  if ('Tuple' in type) return type.Tuple.map((type, index) => toWire(type, value[index]));
-  if ('Record' in type) {
-    return Object.fromEntries(
-      type.Record.map(({ name, ty }) => [name, toWire(ty, value[camelCase(name)])]),
-    );
-  }
-  if ('Enum' in type) return value;
-  if ('Flags' in type) return type.Flags.filter((name) => value[camelCase(name)]);
-  const { tag, val } = isNullable(type)
-    ? { tag: value === undefined ? 'none' : 'some', val: value }
-    : value;
-  const payload = new Map(casesOf(type)).get(tag);
-  return payload ? { tag, val: toWire(payload, val) } : { tag };
 }
 
 function fromWire(type: Type, value: any): unknown {
-  if (type === 'Bool' || type === 'Char' || type === 'String') return value;
-  if (type === 'F32' || type === 'F64') return Buffer.from(value, 'hex').readDoubleBE();
-  if (type === 'Decimal' || type === 'Uuid') return value;
-  if (type === 'Timestamp') return BigInt(value);
-  if (typeof type === 'string')
-    return type === 'U64' || type === 'S64' ? BigInt(value) : Number(value);
-  if ('List' in type) {
-    return type.List === 'U8'
-      ? fromHex(value)
-      : value.map((item: unknown) => fromWire(type.List, item));
+  const { kind, members } = type;
+  switch (kind) {
+    case 'u8':
+    case 'u16':
+    case 'u32':
+    case 's8':
+    case 's16':
+    case 's32':
+      return Number(value);
+    case 'u64':
+    case 's64':
+    case 'timestamp':
+      return BigInt(value);
+    case 'f32':
+    case 'f64':
+      return Buffer.from(value, 'hex').readDoubleBE();
+    case 'bytes':
+      return fromHex(value);
+    case 'list':
+      if (innerOf(type).kind === 'u8') return [...fromHex(value)];
+      return value.map((item: unknown) => fromWire(innerOf(type), item));
+    case 'map':
+      return Object.fromEntries(value.map((entry: unknown) => fromWire(innerOf(type), entry)));
+    case 'tuple':
+      return members.map(({ type }, at) => fromWire(type!, value[at]));
+    case 'record':
+      return Object.fromEntries(members.map((it) => [it.key, fromWire(it.type!, value[it.name])]));
+    case 'enum':
+      return members.find(({ name }) => name === value)!.key;
+    case 'flags':
+      return Object.fromEntries(members.map(({ key, name }) => [key, value.includes(name)]));
+    case 'option':
+      return value.tag === 'none' ? undefined : fromWire(innerOf(type), value.val);
+    case 'nested-option':
+    case 'variant':
+    case 'result': {
+      const { key, type } = members.find(({ name }) => name === value.tag)!;
+      return type ? { tag: key, val: fromWire(type, value.val) } : { tag: key };
+    }
+    default:
+      return value;
   }
-  if ('Tuple' in type) return type.Tuple.map((type, index) => fromWire(type, value[index]));
-  if ('Record' in type) {
-    return Object.fromEntries(
-      type.Record.map(({ name, ty }) => [camelCase(name), fromWire(ty, value[name])]),
-    );
-  }
-  if ('Enum' in type) return value;
-  if ('Flags' in type) {
-    return Object.fromEntries(type.Flags.map((name) => [camelCase(name), value.includes(name)]));
-  }
-  const payload = new Map(casesOf(type)).get(value.tag);
-  const val = payload ? fromWire(payload, value.val) : undefined;
-  if (isNullable(type)) return val;
-  return payload ? { tag: value.tag, val } : { tag: value.tag };
 }
 
 function toHex(bytes: Uint8Array): string {

@@ -3,16 +3,15 @@
 // A change to a timer commits with the call's writes, and a timer fires exactly once and never
 // early. A name is at most 512 bytes. Its `{tag}` determines the shard on which the export runs,
 // and follows the same rules as the tag of a key.
-import * as host from 'aspen:function/timers@0.1.0';
-
 import { type Bytes, toBytes } from './keys.ts';
+import { native } from './native.ts';
 import { encodeRecord } from './record.ts';
 import { isPlain, milliseconds, refuse } from './values.ts';
 
 /**
  * Creates or replaces a timer that calls the export `target` at `atMs`, in Unix milliseconds. With
  * `everyMs` (at least 1,000), the timer repeats. The current call faults if the export does not
- * exist, is cross-shard, or would not accept `args`.
+ * exist, is cross-shard, or would not accept `args`, which are in the order of its parameters.
  */
 export function set(
   name: Bytes,
@@ -27,12 +26,12 @@ export function set(
   for (const option in unknown) throw new TypeError(`unknown option ${option}`);
   const every = everyMs === undefined ? undefined : milliseconds(everyMs, 'everyMs');
   const record = encodeRecord(plain(args));
-  host.set(toBytes(name, 'name'), milliseconds(atMs, 'atMs'), every, target, record);
+  native.setTimer(toBytes(name, 'name'), milliseconds(atMs, 'atMs'), every, target, record);
 }
 
 /** Deletes a timer if it exists. */
 export function cancel(name: Bytes): void {
-  host.cancel(toBytes(name, 'name'));
+  native.cancelTimer(toBytes(name, 'name'));
 }
 
 /** Converts a WIT value to the types of the record format. A variant's `tag` comes first. */

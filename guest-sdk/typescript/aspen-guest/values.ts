@@ -3,19 +3,20 @@
 //
 // Guarantees that text is never altered. TextEncoder alone replaces an unpaired surrogate, and
 // TextDecoder alone replaces invalid bytes and drops a leading byte order mark.
-
-const encoder = new TextEncoder();
-const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+import { native } from './native.ts';
 
 /** Returns the UTF-8 bytes of a string. Throws if it has an unpaired surrogate. */
 export function toUtf8(text: string): Uint8Array {
+  const bytes = native.toUtf8(text);
+  if (bytes) return bytes;
   if (!text.isWellFormed()) throw new TypeError('string has an unpaired surrogate');
-  return encoder.encode(text);
+  return new TextEncoder().encode(text);
 }
 
 /** Returns the string that `bytes` encode. Throws if they are not UTF-8. */
 export function fromUtf8(bytes: Uint8Array): string {
-  return decoder.decode(bytes);
+  const text = native.fromUtf8(bytes, true);
+  return text ?? new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes);
 }
 
 /** Returns true for an object literal, whose string-keyed fields are all of its state. */
@@ -88,9 +89,9 @@ export function named<Result>(
   }
 }
 
-/** Converts a time or a duration for the host. */
-export function milliseconds(value: number, name: string): bigint {
+/** Checks a time or a duration for the host. */
+export function milliseconds(value: number, name: string): number {
   if (!Number.isSafeInteger(value) || value < 0)
     refuse(value, 'expected a non-negative integer', name);
-  return BigInt(value);
+  return value;
 }

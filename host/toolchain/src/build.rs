@@ -22,6 +22,7 @@ pub use self::toolchain::{GUEST_HEAP_BYTES, GUEST_STACK_BYTES};
 use crate::declarations::declare;
 
 mod crates;
+mod engine;
 mod error;
 mod module;
 mod script;
@@ -53,7 +54,11 @@ pub struct BuiltComponent {
 pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, BuildError> {
     let wit = options.wit.clone().unwrap_or_else(|| dir.join("wit"));
     if let Some(path) = script::run(dir, &options.functions)? {
-        let mut component = fs::read(&path).context(FileSnafu { path: &path })?;
+        let (mut component, path) = if path.extension().is_some_and(|it| it == "snapshot") {
+            (engine::link(dir, &path)?, path.with_extension("component.wasm"))
+        } else {
+            (fs::read(&path).context(FileSnafu { path: &path })?, path)
+        };
         // The script lists the declared tables beside the component.
         let tables = path.with_file_name("tables.jsonl");
         if tables.exists() {

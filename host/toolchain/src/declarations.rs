@@ -11,10 +11,10 @@ use aspen_core::function::{ROUTING_SECTION, is_directive};
 use aspen_tables::component::{append_section, custom_sections};
 use wit_parser::{Resolve, World, WorldItem};
 
-/// The custom section in which `#[aspen_guest::component]` stores the WIT that it derived.
-const WIT_SECTION: &str = "aspen:wit";
+/// The custom section with the WIT that an SDK has derived from the functions.
+pub(crate) const WIT_SECTION: &str = "aspen:wit";
 
-/// Returns the WIT that the Rust SDK derived for a component, with its doc comments.
+/// Returns the WIT that an SDK derived for a component, with its doc comments.
 pub fn derived_wit(component: &[u8]) -> Option<&str> {
     str::from_utf8(custom_sections(component, WIT_SECTION).next()?).ok()
 }

@@ -32,10 +32,10 @@ pub fn create(name: &str, language: Language) -> Result<PathBuf, ScaffoldError> 
         Language::Python => python::template(name),
     };
     for (path, text) in &template.own {
-        write(&root.join(path), &text.replace("NAME", name))?;
+        write(&root.join(path), text.replace("NAME", name).as_bytes())?;
     }
-    for (path, text) in template.sdk {
-        write(&root.join(template.sdk_directory).join(path), text)?;
+    for (path, content) in template.sdk {
+        write(&root.join(template.sdk_directory).join(path), content)?;
     }
     let Template { component, .. } = template;
     Ok(root.join(component))
@@ -55,7 +55,7 @@ pub enum ScaffoldError {
     Write { path: PathBuf, source: std::io::Error },
 }
 
-fn write(path: &Path, text: &str) -> Result<(), ScaffoldError> {
+fn write(path: &Path, content: &[u8]) -> Result<(), ScaffoldError> {
     let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    directory.and_then(|()| std::fs::write(path, text)).context(WriteSnafu { path })
+    directory.and_then(|()| std::fs::write(path, content)).context(WriteSnafu { path })
 }

@@ -9,6 +9,7 @@
 mod sources;
 
 mod edges;
+mod engine;
 mod headers;
 mod links;
 mod sdk_reference;

@@ -40,9 +40,10 @@ fn rust_reference_is_current() {
 
 #[test]
 fn typescript_reference_is_current() {
-    let modules: [(_, &[_]); 8] = [
+    let modules: [(_, &[_]); 9] = [
         ("aspen-guest", &["index"]),
-        ("store", &["store", "host.d"]),
+        ("functions", &["functions"]),
+        ("store", &["store"]),
         ("tables", &["tables"]),
         ("t", &["columns"]),
         ("keys", &["keys"]),

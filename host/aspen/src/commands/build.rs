@@ -42,7 +42,7 @@ pub struct Build {
     /// [default: wit in the project directory]
     #[arg(long, value_name = "PATH")]
     pub wit: Option<PathBuf>,
-    /// Also write the WIT that was derived from the Rust functions to this file.
+    /// Also write the WIT that was derived from the functions to this file.
     #[arg(long, value_name = "FILE")]
     pub emit_wit: Option<PathBuf>,
 }
@@ -92,7 +92,7 @@ pub(super) fn component(options: &Build) -> Result<Vec<u8>, Failure> {
     let output = output.as_ref().unwrap_or(&usual);
     write(output, &component)?;
     if let Some(path) = emit_wit {
-        let missing = || Failure::usage("--emit-wit requires #[aspen_guest::component]");
+        let missing = || Failure::usage("--emit-wit requires functions without hand-written WIT");
         write(path, derived_wit(&component).ok_or_else(missing)?.as_bytes())?;
     }
     print_line(&format!("{} ({} bytes)", output.display(), component.len()))?;

@@ -58,6 +58,9 @@ pub enum BuildError {
     /// The WIT that contains the routing directives could not be read.
     #[snafu(display("cannot read the routing declarations: {message}"))]
     Declarations { message: String },
+    /// The JavaScript engine, its snapshot or the WIT is not what the TypeScript SDK writes.
+    #[snafu(display("cannot combine the JavaScript engine with the functions: {message}"))]
+    Engine { message: String },
     /// A file could not be read or written.
     #[snafu(display("cannot access {}: {source}", path.display()))]
     File { path: PathBuf, source: io::Error },

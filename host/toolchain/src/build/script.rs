@@ -1,9 +1,9 @@
 //! Builds functions in languages whose SDK provides a build script.
 //!
-//! The script installs its compiler on first use. It prints the component's path to standard output
-//! and everything else to standard error. The `ASPEN_FUNCTIONS` environment variable gives the
-//! script the WIT world's function types as JSON (see docs/design/aspen-test.md), so that the SDK
-//! can check results against those types.
+//! The script installs its compiler on first use. It prints the path of its result to standard
+//! output and everything else to standard error. The `ASPEN_FUNCTIONS` environment variable gives
+//! the script the WIT world's function types as JSON (see docs/design/aspen-test.md), so that the
+//! SDK can check results against those types.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -17,8 +17,8 @@ use super::error::{BuildError, RunSnafu, ScriptSnafu};
 const SCRIPTS: [(&str, &str); 2] =
     [("aspen_guest/build.py", "python3"), ("aspen-guest/build.mjs", "node")];
 
-/// Builds the function in `dir` by running its build script. Returns the path to the component, or
-/// `None` if the directory has no script.
+/// Builds the function in `dir` by running its build script. Returns the path to the component
+/// or to a snapshot of the JavaScript engine, or `None` if the directory has no script.
 pub(super) fn run(
     dir: &Path,
     functions: &[FunctionSignature],

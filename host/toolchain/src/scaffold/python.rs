@@ -1,26 +1,29 @@
 //! The Python project template: a module, its tests, and the SDK as the `aspen_guest` package.
 
-use super::template::{Template, WIT};
+use super::template::{Template, WIT, sdk_files};
 
 /// The files of the `aspen_guest` package.
-const SDK: &[(&str, &str)] = &[
-    ("__init__.py", include_str!("../../../../guest-sdk/python/aspen_guest/__init__.py")),
-    ("_arguments.py", include_str!("../../../../guest-sdk/python/aspen_guest/_arguments.py")),
-    ("_columns.py", include_str!("../../../../guest-sdk/python/aspen_guest/_columns.py")),
-    ("_entry.py", include_str!("../../../../guest-sdk/python/aspen_guest/_entry.py")),
-    ("_messages.py", include_str!("../../../../guest-sdk/python/aspen_guest/_messages.py")),
-    ("_sandbox.py", include_str!("../../../../guest-sdk/python/aspen_guest/_sandbox.py")),
-    ("_scalars.py", include_str!("../../../../guest-sdk/python/aspen_guest/_scalars.py")),
-    ("_wit.py", include_str!("../../../../guest-sdk/python/aspen_guest/_wit.py")),
-    ("build.py", include_str!("../../../../guest-sdk/python/aspen_guest/build.py")),
-    ("context.py", include_str!("../../../../guest-sdk/python/aspen_guest/context.py")),
-    ("formats.py", include_str!("../../../../guest-sdk/python/aspen_guest/formats.py")),
-    ("keys.py", include_str!("../../../../guest-sdk/python/aspen_guest/keys.py")),
-    ("store.py", include_str!("../../../../guest-sdk/python/aspen_guest/store.py")),
-    ("tables.py", include_str!("../../../../guest-sdk/python/aspen_guest/tables.py")),
-    ("testing.py", include_str!("../../../../guest-sdk/python/aspen_guest/testing.py")),
-    ("timers.py", include_str!("../../../../guest-sdk/python/aspen_guest/timers.py")),
-];
+const SDK: &[(&str, &[u8])] = sdk_files!(
+    "python/aspen_guest",
+    [
+        "__init__.py",
+        "_arguments.py",
+        "_columns.py",
+        "_entry.py",
+        "_messages.py",
+        "_sandbox.py",
+        "_scalars.py",
+        "_wit.py",
+        "build.py",
+        "context.py",
+        "formats.py",
+        "keys.py",
+        "store.py",
+        "tables.py",
+        "testing.py",
+        "timers.py",
+    ]
+);
 
 const REQUIREMENTS: &str = "# Pure-Python dependencies. `aspen build` installs and bundles them.\n";
 

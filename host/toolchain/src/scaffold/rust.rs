@@ -9,16 +9,16 @@ use super::template::Template;
 macro_rules! files {
     ($($path:literal,)*) => {
         &[
-            ("guest-sdk/Cargo.toml", SDK_MANIFEST),
-            ("guest-sdk/macros/Cargo.toml", MACROS_MANIFEST),
-            ("guest-sdk/tables/Cargo.toml", TABLES_MANIFEST),
-            $(($path, include_str!(concat!("../../../../", $path)))),*
+            ("guest-sdk/Cargo.toml", SDK_MANIFEST.as_bytes()),
+            ("guest-sdk/macros/Cargo.toml", MACROS_MANIFEST.as_bytes()),
+            ("guest-sdk/tables/Cargo.toml", TABLES_MANIFEST.as_bytes()),
+            $(($path, include_bytes!(concat!("../../../../", $path)))),*
         ]
     };
 }
 
 /// The files of the SDK, by their path inside `aspen/`.
-const SDK: &[(&str, &str)] = files![
+const SDK: &[(&str, &[u8])] = files![
     "guest-sdk/wit/aspen.wit",
     "guest-sdk/macros/src/column.rs",
     "guest-sdk/macros/src/component.rs",

@@ -1,6 +1,6 @@
 //! The language-independent parts of a project template.
 
-/// The WIT for a new Python or TypeScript function. The build adds the SDK's imports.
+/// The WIT for a new Python function. The build adds the SDK's imports.
 pub(super) const WIT: &str = "/// A starter function that maintains named counters.
 package example:NAME;
 
@@ -18,7 +18,19 @@ pub(super) struct Template {
     /// The directory of the SDK.
     pub sdk_directory: &'static str,
     /// The files of the SDK, by their path in its directory.
-    pub sdk: &'static [(&'static str, &'static str)],
+    pub sdk: &'static [(&'static str, &'static [u8])],
     /// The output file of `aspen build`.
     pub component: String,
 }
+
+/// Lists files in a directory of `guest-sdk`, each with its content.
+macro_rules! sdk_files {
+    ($directory:literal, [$($name:literal),+ $(,)?]) => {
+        &[$((
+            $name,
+            include_bytes!(concat!("../../../../guest-sdk/", $directory, "/", $name)),
+        )),+]
+    };
+}
+
+pub(super) use sdk_files;

@@ -51,7 +51,7 @@ fn run(
     component: &[u8],
     is_canceled: &dyn Fn() -> bool,
 ) -> Result<(), CompileError> {
-    let permit = check.permit(component.len(), is_canceled)?;
+    let permit = check.permit(component, is_canceled)?;
     check.run(&permit, level, component, None, is_canceled)
 }
 

@@ -45,4 +45,5 @@ mod testing;
 mod text;
 mod top;
 mod txn;
+mod typescript;
 mod verify;

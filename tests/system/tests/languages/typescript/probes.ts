@@ -1,6 +1,7 @@
 // The functions that the tests call. Most tests send a snippet to `evaluate`, so that one component
 // serves them all.
 import { Key, context, parts, store, timers } from './aspen-guest/index.ts';
+import { migrateRows } from './aspen-guest/tables.ts';
 import * as tables from './tables.ts';
 
 export { checkVector } from './vectors.ts';
@@ -48,8 +49,12 @@ const debits = [
   }.of,
 ];
 
-function run(code: string): unknown {
-  const scope = { Key, context, parts, store, timers, captured, atBuild, debits, tables };
+/** The build adds these globals only to a bundle that mentions them. */
+const web = { URL, structuredClone };
+
+function run(code: string): any {
+  const sdk = { Key, context, parts, store, timers, migrateRows };
+  const scope = { ...sdk, ...web, captured, atBuild, debits, tables };
   return new Function(...Object.keys(scope), 'code', 'return eval(code)')(
     ...Object.values(scope),
     code,
@@ -66,16 +71,22 @@ export function failDeep(): void {
   inner();
 }
 
+export function add(name: string, amount: bigint): bigint {
+  const total = (store.getU64(name) ?? 0n) + amount;
+  store.putU64(name, total);
+  return total;
+}
+
 export const less = (a: bigint, b: bigint) => a - b;
 export const halves = (numbers: number[]) => numbers.map((number) => number / 2);
 
-/** Also stores its argument, which fails if a part of it is from the realm of the bindings. */
-export function sameRow(row: unknown): unknown {
+/** Also stores its argument, which fails unless it consists of plain objects. */
+export function sameRow(row: unknown): any {
   store.putAs('k', row);
   return store.getAs('k');
 }
 
-const same = (value: unknown) => value;
+const same = (value: any) => value;
 export { same as sameU32, same as sameS64, same as sameF64, same as sameText };
 export { same as sameAmount, same as sameRest, same as sameExact };
 export { run as asU8, run as asBool, run as asF32, run as asList, run as asRow };

@@ -174,7 +174,6 @@ test('a result that does not fit its type faults and writes nothing', async () =
     ['asNothing', `({ tag: 'err', val: 'no' })`, /the function has no WIT result/],
     ['asOutcome', 'null.x', /TypeError/],
     ['asOutcome', 'false', /result\.ok is false/],
-    ['evaluate', `throw 'out of memory'`, /out of memory/],
     ['evaluate', `'\\ud800'`, /unpaired surrogate/],
   ] as const;
   for (const [name, code, message] of rows) {
@@ -269,7 +268,7 @@ test('async function commits all of its writes or none', async () => {
   assert.equal(shard.scan().length, 0);
   await shard.call('evaluate', `(async () => { ${writes} })()`);
   assert.equal(shard.scan().length, 2);
-  await faults([['new Promise(() => {})', /aborted/]]);
+  await faults([['new Promise(() => {})', /never settles/]]);
 });
 
 test('rejected promise that nobody awaits faults', async () => {
@@ -288,6 +287,8 @@ test('rejected promise that nobody awaits faults', async () => {
     [`debits[0](2).then(() => {}); 'done'`, ignored],
     [`Promise.all([debits[0](2)]); 'done'`, ignored],
     [`Promise.reject('insufficient'); 'done'`, ignored],
+    [`new Promise((_, reject) => reject('insufficient')); 'done'`, ignored],
+    [`queueMicrotask(() => { throw new Error('late') }); 'done'`, /late/],
   ]);
   await gives([[`Promise.allSettled([1, 2].map(debits[0])).then((all) => all.length)`, '2']]);
 });
@@ -328,17 +329,44 @@ test('APIs that need locale data, timers or Node.js throw', async () => {
     [`[1234.5].toLocaleString()`, /no locale data/],
     [`1234n.toLocaleString()`, /no locale data/],
     [`'I'.toLocaleLowerCase('tr')`, /no locale data/],
-    [`'é'.normalize('NFD')`, /no locale data/],
     [`new Intl.Collator()`, /Intl is not defined/],
-    [`/\\p{L}/u.test('a')`, /invalid property name/],
+    [`new TextDecoder('latin1')`, /only UTF-8/],
     [`Buffer.from('a')`, /Buffer is not defined/],
     [`setTimeout(() => {}, 1)`, /no timers/],
     [`fetch('http://localhost')`, /no network/],
   ]);
   await gives([
-    [`'a'.normalize() + 'É'.toLocaleLowerCase()`, 'aé'],
-    [`'ΟΣ'.toLowerCase()`, 'οσ'],
-    [`/\\u017f/iu.test('s')`, 'false'],
+    [`'É'.toLocaleLowerCase()`, 'é'],
+    ['typeof crypto.subtle', 'undefined'],
+  ]);
+});
+
+test('Unicode and the web APIs behave as in Node.js', async () => {
+  for (const code of [
+    `['é'.normalize('NFD').length, 'ΟΣ'.toLowerCase(), /\\u017f/iu.test('s'), /\\p{L}/u.test('é')]`,
+    `new URL('../b c?q=é#x', 'https://user@Bücher.example:443/a/a').href`,
+    `URL.canParse('no url') + new URLSearchParams({ a: 'b c', d: '&' }).toString()`,
+    `const map = new Map([[1n, new Date(5)]]); +structuredClone({ map }).map.get(1n)`,
+    `btoa('abc') + atob('YQ==')`,
+    `new TextEncoder().encode('é\\ud800')`,
+    `JSON.stringify(new TextEncoder().encodeInto('a😀é', new Uint8Array(6)))`,
+    `new TextDecoder().decode(Uint8Array.of(239, 187, 191, 97, 240, 159, 98))`,
+    `const decoder = new TextDecoder();
+     [...new TextEncoder().encode('é😀')].map((byte) => decoder.decode(Uint8Array.of(byte), { stream: true }))`,
+    `[0.1 + 0.2, 1e21, (1.005).toFixed(2), 7n ** 40n, new Date('2027-01-05T12:00:00+02:00').toISOString()]`,
+  ])
+    assert.equal(await evaluate(code), String((0, eval)(`{ ${code} }`)), code);
+});
+
+test('hostile scripts end in typed faults', async () => {
+  await gives([['const down = (n) => (n ? 1 + down(n - 1) : 0); down(550)', '550']]);
+  await faults([
+    ['const down = () => 1 + down(); down()', /call stack overflow/],
+    [`JSON.parse('['.repeat(1e5))`, /RangeError|call stack overflow/],
+    ['try { new Uint8Array(1 << 27) } catch {}', /out of memory/],
+    [`for (const all = []; ; ) all.push(new Uint8Array(1 << 20))`, /out of memory/],
+    [`/^(a|a)+$/.test('a'.repeat(60) + 'b')`, /out of fuel: it spent 9\d% on code/],
+    [`for (;;) store.put('k', new Uint8Array(1 << 20))`, /out of fuel: .* [5-9]\d% on reads and writes/],
   ]);
 });
 

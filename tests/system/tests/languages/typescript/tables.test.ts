@@ -4,7 +4,6 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 
 import { encodeItem } from './aspen-guest/record.ts';
-import { aspenMigrate } from './aspen-guest/tables.ts';
 import { Harness } from './aspen-guest/testing.ts';
 import * as tables from './tables.ts';
 
@@ -34,7 +33,7 @@ async function booked(): Promise<Harness> {
 }
 
 test('shared rows are stored as Rust stores them', async () => {
-  assert.deepEqual(schemaOf('sample'), { ...vector.schema, encoding: 'json' });
+  assert.deepEqual(schemaOf('sample'), vector.schema);
   const shard = new Harness();
   await shard.call('evaluate', 'for (const row of tables.sampleRows) tables.samples.insert(row)');
   const stored = shard.scan().map(({ key, item }) => ({ key: hex(key), value: hex(item.value) }));
@@ -186,7 +185,7 @@ test('rejected operation throws a typed error and writes nothing', async () => {
   const start = `const { bookings } = tables, row = bookings.get('f', 1n), { seat, ...rest } = row`;
   for (const [code, expected] of [
     ['insert(row)', /^duplicate booking already has a row/],
-    ['upsert({ ...row, id: 9n })', /^duplicate unique index bySeat/],
+    ['upsert({ ...row, id: 9n })', /^duplicate unique index by_seat/],
     ['update({ ...rest, id: 9n })', /^not-found /],
     ['update({ ...row, cents: 1.5 })', /^invalid cents: expected u32/],
     ['update({ ...row, passenger: undefined })', /^invalid passenger: expected string/],
@@ -205,7 +204,7 @@ test('rejected operation throws a typed error and writes nothing', async () => {
 });
 
 test('rows of the previous version are converted by reads and for an upload', async () => {
-  const { previous, encoding, ...schema } = schemaOf('passenger');
+  const { previous, ...schema } = schemaOf('passenger');
   const { fields } = previous;
   const shard = new Harness();
   // This replaces shard 0's descriptor with the one that a historical query would read.
@@ -216,8 +215,9 @@ test('rows of the previous version are converted by reads and for an upload', as
   const row = { id: 'f', names: ['Ann', 'Lee'], miles: 0n };
   const rows = await run(shard, ({ passengers }) => [passengers.get('f'), ...passengers.scan('f')]);
   assert.deepEqual(rows, [row, row]);
-  const output = aspenMigrate(Buffer.from('\x04\0\0\0["passenger", [["f", "Ann Lee"]]]'));
-  assert.deepEqual(output, encodeItem([Object.values(row)]));
+  const input = encodeItem(['passenger', [['f', 'Ann Lee']]]);
+  const output = await shard.call('evaluate', `migrateRows(Uint8Array.of(${input}))`);
+  assert.equal(output, encodeItem([Object.values(row)]).join());
 });
 
 test('misuse of the API is reported', async () => {

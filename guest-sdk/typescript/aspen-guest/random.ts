@@ -1,31 +1,15 @@
-// The clock and the random number generator of a call. Both come from its log entry.
+// The random number generator of a call, which is seeded from its log entry.
 //
 // Guarantees the same values on every replica, and different random numbers in each draw and each
 // call. Out of scope: secrets. Anyone who can read the log can compute every draw.
 //
 // The top level of each module runs once, at build time, when there is no entry. Libraries often
-// read the clock or Math.random there, so that works: the time is 0 and the seed is 0.
-import * as host from 'aspen:function/context@0.1.0';
+// use Math.random there, so that works: the seed is 0.
+import { native } from './native.ts';
 
-let isRunning = false;
-let isSeeded = false;
+/** Whether the state was seeded in a call or at build time, if at all. */
+let isSeededInCall: boolean | undefined;
 let [s0, s1, s2, s3] = [0, 0, 0, 0];
-
-/** Marks the end of the build. The host resets the instance after each call. */
-export function beginCall(): void {
-  isRunning = true;
-  isSeeded = false;
-}
-
-/** Returns false at build time. */
-export function isInCall(): boolean {
-  return isRunning;
-}
-
-/** Returns the entry's time, in milliseconds since 1970-01-01 UTC. */
-export function now(): number {
-  return isRunning ? Number(host.timeMs()) : 0;
-}
 
 /** Returns a random number in [0, 1) with 53 random bits. */
 export function randomFloat(): number {
@@ -43,7 +27,7 @@ export function randomFill(bytes: Uint8Array): void {
 
 /** xoshiro128** (Blackman and Vigna, 2021). It needs no bigint, which costs much more fuel. */
 function randomWord(): number {
-  if (!isSeeded) seed();
+  if (isSeededInCall !== native.isInCall()) seed();
   const word = Math.imul(rotate(Math.imul(s1, 5), 7), 9);
   const shifted = s1 << 9;
   s2 ^= s0;
@@ -56,12 +40,12 @@ function randomWord(): number {
 }
 
 function seed(): void {
-  const first = splitMix(isRunning ? host.seed() : 0n);
-  const second = splitMix(first ^ BigInt(now()));
+  isSeededInCall = native.isInCall();
+  const first = splitMix(isSeededInCall ? native.seed() : 0n);
+  const second = splitMix(first ^ BigInt(isSeededInCall ? native.timeMs() : 0));
   // The first output depends only on s1, so s1 must mix in both the seed and the time.
   [s0, s1] = halves(second);
   [s2, s3] = halves(first);
-  isSeeded = true;
 }
 
 /** One step of SplitMix64 (Steele, Lea and Flood, 2014). */

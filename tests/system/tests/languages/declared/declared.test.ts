@@ -1,0 +1,95 @@
+// Tests of functions that are declared in TypeScript, with the default limits.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { test } from 'node:test';
+
+import { Aborted, Harness } from './aspen-guest/testing.ts';
+import type * as app from './app.ts';
+
+const harness = () => new Harness<typeof app>();
+const post = { author: 'ada', title: 'Notes', body: 'text' };
+
+test('function returns the longest text that a row holds', async () => {
+  const shard = harness();
+  const body = 'The Analytical Engine — '.repeat(20_000);
+  await shard.call('publish', { ...post, body });
+  assert.equal((await shard.call('latest', { author: 'ada' }))[0]!.body, body);
+});
+
+test('page of 1,000 rows of ten fields takes less than half of the fuel', async () => {
+  const shard = harness();
+  for (const count of [500, 500]) await shard.call('fill', { shop: 'a', count });
+  const rows = await shard.call('page', { shop: 'a', limit: 1000 });
+  assert.ok(shard.fuel < 250_000_000, `${shard.fuel}`);
+  assert.deepEqual([rows.length, rows[999]!.id, rows[999]!.color], [1000, 1000n, 'lightRed']);
+});
+
+test('spreading a change keeps the fields that it omits', async () => {
+  const shard = harness();
+  const id = await shard.call('publish', post);
+  await shard.call('annotate', { author: 'ada', summary: 'short' });
+  await shard.call('edit', { author: 'ada', id, change: { title: 'Sketch' } });
+  const { title, summary, likes } = (await shard.call('latest', { author: 'ada' }))[0]!;
+  assert.deepEqual([title, summary, likes], ['Sketch', 'short', 70]);
+});
+
+test('update never falls back to a default', async () => {
+  const shard = harness();
+  await shard.call('fill', { shop: 'a', count: 1 });
+  const first = async () => (await shard.call('page', { shop: 'a', limit: 1 }))[0]!;
+  await shard.call('replace', { line: { ...(await first()), note: undefined, units: 5 } });
+  await assert.rejects(shard.call('eraseUnits', { shop: 'a' }), /units: expected u32/);
+  const { note, units } = await first();
+  assert.deepEqual([note, units], [undefined, 5]);
+});
+
+test('thrown values have the declared error type', async () => {
+  const untitled = harness().call('publish', { ...post, title: '' });
+  await assert.rejects(untitled, new Aborted('a post needs a title'));
+  const missing = harness().call('edit', { author: 'ada', id: 1n, change: {} });
+  await assert.rejects(missing, new Aborted('noSuchPost'));
+});
+
+test('values of every type cross the boundary unchanged', async () => {
+  const value: Parameters<typeof app.same.handler>[0] = {
+    flag: true,
+    small: [255, -128, 65535, -32768, 2 ** 32 - 1, -(2 ** 31)],
+    wide: [2n ** 64n - 1n, -(2n ** 63n)],
+    floats: [-1.5, 0.1],
+    text: '\ufeffé😀\0',
+    blob: Uint8Array.of(0, 255),
+    octets: [0, 255],
+    exact: ['-1.50', -1n, '0190b5a0-7d7d-7000-8000-0000000000ff'],
+    scores: { b: -1, ['__proto__']: 2, '': undefined },
+    state: 'in_progress',
+    rights: { read: false, grantAll: true },
+    payment: { tag: 'giftCard', val: { type: 0.5 } },
+    missing: undefined,
+  };
+  assert.deepEqual(await harness().call('same', value), value);
+  for (const payment of [value.payment, { tag: 'cash' }, { tag: 'card', val: 2n ** 63n }] as const)
+    assert.deepEqual(await harness().call('samePayment', { payment }), payment);
+});
+
+test('timer calls a declared function', async () => {
+  const shard = harness();
+  await shard.call('memory');
+  await shard.advance(1);
+  assert.equal(shard.get('{t}')?.[0], 2);
+});
+
+test('derived WIT has the routing, the comments and the names of rows', () => {
+  const wit = readFileSync('build/derived.wit', 'utf8').replace(/\s+/g, ' ');
+  for (const expected of [
+    '/// Adds a post, and returns its id. /// @tag author export publish: func(author: string,',
+    '/// @read-only export latest: func(author: string, limit: option<u32>) -> result<list<post>,',
+    '/// @tag line.shop export replace: func(line: line) -> result<_, string>;',
+    'enum edit-error { no-such-post, too-popular, }',
+    'record everything {',
+  ])
+    assert.ok(wit.includes(expected), `${expected}\n${wit}`);
+});
+
+test('indexes have the names that they have in the other languages', () => {
+  assert.match(readFileSync('build/tables.jsonl', 'utf8'), /"name":"by_likes"/);
+});

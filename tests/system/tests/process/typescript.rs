@@ -1,0 +1,227 @@
+//! The TypeScript SDK, tested by `aspen test` and on a node.
+//!
+//! `languages/typescript` has functions with hand-written WIT, and `languages/declared` has those
+//! that are declared in TypeScript. Both include the code of a guide.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::process::server::{ASPEN, Server, path, require};
+
+/// The expected output of the SDK tour, which is identical for TypeScript and Python.
+const TOUR: &str = include_str!("../languages/tour/tour.json");
+
+/// A project that `aspen new` has created, beside the directory of a cluster.
+struct Project {
+    directory: TempDir,
+}
+
+/// The result of a command.
+#[derive(Debug)]
+struct Output {
+    is_success: bool,
+    text: String,
+    errors: String,
+}
+
+impl Project {
+    fn new() -> Project {
+        let tools = repository("examples/bank-js/node_modules");
+        require(tools.exists(), "rolldown");
+        let project = Project { directory: tempfile::tempdir().unwrap() };
+        project.succeed(&["new", "app", "--lang", "typescript"]);
+        std::os::unix::fs::symlink(tools.canonicalize().unwrap(), project.file("node_modules"))
+            .unwrap();
+        project
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.directory.path().join("app").join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::create_dir_all(self.file(name).parent().unwrap()).unwrap();
+        fs::write(self.file(name), text).unwrap();
+    }
+
+    /// Copies a directory of `languages`, and writes the code of a guide to `guide.ts`.
+    fn add_sources(&self, directory: &str, guide: &str) {
+        let sources = repository("tests/system/tests/languages").join(directory);
+        for file in fs::read_dir(sources).unwrap().map(Result::unwrap) {
+            fs::copy(file.path(), self.file("").join(file.file_name())).unwrap();
+        }
+        let guide = fs::read_to_string(repository("docs/guides").join(guide)).unwrap();
+        let blocks = guide.split("```ts\n").skip(1).map(|rest| rest.split("```").next().unwrap());
+        self.write("guide.ts", &blocks.collect::<String>());
+    }
+
+    fn start_cluster(&self) -> Server {
+        let cluster = self.directory.path().join("cluster");
+        Server::start(&["dev", path(&cluster), "--nodes", "1", "--shards", "1"])
+    }
+
+    fn aspen(&self, args: &[&str]) -> Output {
+        let mut command = Command::new(ASPEN);
+        command.env("ASPEN_CONNECT", "cluster").current_dir(&self.directory);
+        let output = command.args(args).output().unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap().trim_end().to_string();
+        let is_success = output.status.success();
+        Output { is_success, text: text(output.stdout), errors: text(output.stderr) }
+    }
+
+    fn succeed(&self, args: &[&str]) -> String {
+        let output = self.aspen(args);
+        assert!(output.is_success, "{args:?}: {}\n{}", output.text, output.errors);
+        output.text
+    }
+
+    /// Checks that the build fails with this `app.ts`, and explains why.
+    fn refuse(&self, source: &str, message: &str) {
+        let imports = "import { mutation, store, t } from './aspen-guest/index.ts';";
+        self.write("app.ts", &format!("{imports}\n{source}\n"));
+        let output = self.aspen(&["build", "app"]);
+        assert!(!output.is_success && output.errors.contains(message), "{source}: {output:?}");
+    }
+}
+
+fn repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+/// Returns a project with the functions of `languages/typescript`, and their WIT.
+fn project_with_wit() -> Project {
+    let project = Project::new();
+    project.add_sources("typescript", "tables-typescript.md");
+    project.write("tour.json", TOUR);
+    for vectors in ["vectors.json", "table-vectors.json"] {
+        fs::copy(repository("guest-sdk").join(vectors), project.file(vectors)).unwrap();
+    }
+    fs::remove_file(project.file("app.test.ts")).unwrap();
+    project.write("app.ts", "export * from './probes.ts';\nexport * from './tour.ts';\n");
+    let probes = include_str!("../languages/typescript/probes.wit");
+    let tour = include_str!("../languages/tour/tour.wit");
+    project.write("wit/app.wit", &format!("package example:app;\nworld app {{\n{probes}{tour}"));
+    project.write("wit/deps/aspen-function/aspen.wit", include_str!("../../../../wit/aspen.wit"));
+    project
+}
+
+/// Creates version 1 of the guide's `passenger` table.
+fn add_old_passengers(project: &Project) {
+    let text = r#"(component
+        (core module $m (func (export "f") (param i32) (result i32) local.get 0))
+        (core instance $i (instantiate $m))
+        (func (export "same-u32") (param "n" u32) (result u32) (canon lift (core func $i "f"))))"#;
+    let schema = serde_json::json!({
+        "name": "passenger", "version": 1, "key": ["id"],
+        "fields": [{"name": "id", "type": "string"}, {"name": "name", "type": "string"}],
+    });
+    let mut component = wat::parse_str(text).unwrap();
+    aspen_tables::component::append_schemas(&mut component, &schema.to_string());
+    fs::write(project.file("old.wasm"), component).unwrap();
+    let rows: String = (0..150).map(|id| format!("p{id},Ann Lee\n")).collect();
+    project.write("old.csv", &format!("id,name\n{rows}"));
+    project.succeed(&["upload", "app/old.wasm", "--name", "ts"]);
+    project.succeed(&["table", "import", "passenger", "app/old.csv"]);
+}
+
+/// Runs the SDK's tests with `aspen test`, then shows that a node gives the same results.
+#[test]
+fn process_typescript_function_behaves_the_same_in_tests_and_on_a_node() {
+    let project = project_with_wit();
+    project.succeed(&["test", "app"]);
+
+    let _cluster = project.start_cluster();
+    add_old_passengers(&project);
+    project.succeed(&["upload", "app/app.wasm", "--name", "ts", "--allow-data-loss"]);
+    let rows = project.succeed(&["table", "export", "passenger"]);
+    assert_eq!(rows.matches(r#""names":["Ann","Lee"],"miles":0"#).count(), 150, "{rows}");
+
+    let call = |args: &[&str]| project.aspen(&[&["call", "ts", "--key", "{t}"], args].concat());
+    assert_eq!(call(&["same-u32", "2147483648"]).text, "2147483648");
+    assert_eq!(call(&["same-s64", "--", "-5"]).text, "-5");
+    assert_eq!(call(&["evaluate", "tables.book('t', 'p1', '7A', 90)"]).text, "1");
+    let ids = [(); 2].map(|()| call(&["evaluate", "crypto.randomUUID()"]).text);
+    assert_ne!(ids[0], ids[1]);
+
+    let results: Vec<String> = serde_json::from_str(TOUR).unwrap();
+    for (step, result) in (1..).zip(results) {
+        let output = call(&["tour", "t", &step.to_string()]);
+        assert!(output.text == result || output.errors.contains(&result), "{step}: {output:?}");
+    }
+    project.succeed(&["auth", "role", "reader", "read"]);
+    assert_eq!(call(&["tour", "t", "0"]).text, "root admin");
+}
+
+#[test]
+fn process_typescript_declarations_define_the_interface() {
+    let project = Project::new();
+    project.add_sources("declared", "functions-typescript.md");
+    let template = fs::read_to_string(project.file("app.ts")).unwrap();
+    let exports = "export * from './guide.ts';\nexport * from './more.ts';\n";
+    project.write("app.ts", &format!("{template}{exports}"));
+    project.succeed(&["test", "app"]);
+    project.succeed(&["build", "app", "-o", "app/again.wasm"]);
+    let [first, again] = ["app.wasm", "again.wasm"].map(|it| fs::read(project.file(it)).unwrap());
+    assert!(first == again, "equal sources give another component");
+
+    let _cluster = project.start_cluster();
+    project.succeed(&["upload", "app/app.wasm", "--name", "ts"]);
+    assert_eq!(project.succeed(&["call", "ts", "publish", "ada", "Notes", "text"]), "1");
+    project.succeed(&["call", "ts", "edit", "ada", "1", r#"{summary: some("short")}"#]);
+    let latest = project.succeed(&["query", "ts", "latest", "ada", "none"]);
+    assert!(latest.contains(r#"title: "Notes", body: "text", summary: some("short")"#), "{latest}");
+    let client = project.succeed(&["function", "client-gen", "app/app.wasm", "--lang", "python"]);
+    assert!(client.contains("class Post") && client.contains("Adds a post"), "{client}");
+
+    project.succeed(&["put", "t", "x"]);
+    let fault = project.aspen(&["call", "ts", "add", "t", "5"]).errors;
+    assert!(fault.contains("app.ts:10: RangeError: value is not 8 bytes long"), "{fault}");
+}
+
+#[test]
+fn process_typescript_build_explains_mistakes() {
+    let project = Project::new();
+    for (source, message) in [
+        ("Buffer.from('a');", "Cannot find name 'Buffer'"),
+        ("(async () => store.put('k', ''))();", "no-floating-promises"),
+        ("['k'].forEach(async (key) => store.put(key, ''));", "no-misused-promises"),
+        ("export function add() {}", "declare one with mutation or query"),
+        (
+            "store.get('k');",
+            "not available at the top level of a module\n    at <anonymous> (app.ts:2)",
+        ),
+        (
+            "export const f = mutation({ returns: t.enum('2xl'), handler: () => '2xl' as const });",
+            "f.2xl cannot",
+        ),
+        (
+            "export const f = mutation({ args: { n: t.f64 }, tag: 'n', handler() {} });",
+            "its @tag must be",
+        ),
+    ] {
+        project.refuse(source, message);
+    }
+
+    let wit = "package example:app;
+        world app {
+            record order { gift-wrap: bool }
+            export quote: func(shop: string, item: string, cents: u64, order: order) -> string;
+        }";
+    project.write("wit/app.wit", wit);
+    let quote = |params: &str, body: &str| format!("export const quote = ({params}) => {body};");
+    for (source, message) in [
+        (
+            quote("item: string, shop: string", "item + shop"),
+            "but in WIT (shop, item, cents, order)",
+        ),
+        (quote("a: string, b: string, cents: number", "a"), "'bigint' is not assignable"),
+        (quote("a: string, b: string, c: bigint, d: { giftwrap: boolean }", "a"), "giftwrap"),
+        (quote("", "5"), "'number' is not assignable"),
+        ("export const other = 1;".into(), "Property 'quote' does not exist"),
+    ] {
+        project.refuse(&source, message);
+    }
+}
