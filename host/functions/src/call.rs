@@ -165,7 +165,12 @@ impl Call<'_> {
         }
         let before = self.store.get_fuel()?;
         let instance = match component.class {
-            Class::Small => component.instance.instantiate(&mut self.store)?,
+            Class::Small => {
+                let instance = component.instance.instantiate(&mut self.store)?;
+                // Count this fuel as a call on a reused instance does.
+                self.charged += before - self.store.get_fuel()?;
+                instance
+            }
             Class::Large => {
                 self.charge(component.instance_fuel)?;
                 // No guest code runs here, and wasmtime's charge for data segments is

@@ -2,11 +2,16 @@
 //!
 //! Guarantees that mistyped arguments are rejected before they reach the guest.
 
+use std::collections::HashMap;
+
 use aspen_core::function::{CallInput, Type};
 use aspen_core::refusal::Refusal;
 use aspen_core::val::{Val, decode_vals};
 
 use crate::compile::compiler::Function;
+
+/// The most cases of an enum or a variant that are searched one by one.
+const LINEAR_CASES_MAX: usize = 32;
 
 /// Arguments that have the types of the function's parameters.
 pub(crate) struct Arguments {
@@ -19,7 +24,8 @@ pub(crate) struct Arguments {
 pub(crate) fn arguments(function: &Function, input: &CallInput<'_>) -> Result<Arguments, Refusal> {
     let vals = decode_vals(input.args).map_err(|_| Refusal::BadArguments)?;
     let params = function.signature.params.iter().map(|param| &param.ty);
-    let values = count_all(vals.iter(), params).ok_or(Refusal::BadArguments)?;
+    let values = count_all(vals.iter(), params, &mut CaseIndexes::default());
+    let values = values.ok_or(Refusal::BadArguments)?;
     let routing = &function.signature.routing;
     if !routing.allows(input.key, &vals) {
         return Err(Refusal::Misrouted { routing: routing.clone().into() });
@@ -27,8 +33,29 @@ pub(crate) fn arguments(function: &Function, input: &CallInput<'_>) -> Result<Ar
     Ok(Arguments { vals, values })
 }
 
+/// Indexes of the types with many cases, by address. Without them, checking a list would take time
+/// in proportion to its length times the number of cases, before any fuel is charged.
+#[derive(Default)]
+struct CaseIndexes<'t>(HashMap<*const Type, HashMap<&'t str, usize>>);
+
+impl<'t> CaseIndexes<'t> {
+    /// Returns the position of `name` in `cases`, which are the cases of `ty`.
+    fn position(
+        &mut self,
+        ty: &'t Type,
+        mut cases: impl ExactSizeIterator<Item = &'t str>,
+        name: &str,
+    ) -> Option<usize> {
+        if cases.len() <= LINEAR_CASES_MAX {
+            return cases.position(|case| case == name);
+        }
+        let index = self.0.entry(ty).or_insert_with(|| cases.zip(0..).collect());
+        index.get(name).copied()
+    }
+}
+
 /// Returns the number of values in `val`, including itself, or `None` if it has another type.
-fn count(val: &Val, ty: &Type) -> Option<usize> {
+fn count<'t>(val: &Val, ty: &'t Type, indexes: &mut CaseIndexes<'t>) -> Option<usize> {
     let nested = match (val, ty) {
         (Val::Bool(_), Type::Bool)
         | (Val::S8(_), Type::S8)
@@ -48,43 +75,52 @@ fn count(val: &Val, ty: &Type) -> Option<usize> {
         | (Val::Uuid(_), Type::Uuid)
         | (Val::Option(None), Type::Option(_)) => 0,
         (Val::Bytes(_), _) if ty.is_bytes() => 0,
-        (Val::Enum(case), Type::Enum(cases)) if cases.contains(case) => 0,
+        (Val::Enum(case), Type::Enum(cases)) => {
+            indexes.position(ty, cases.iter().map(String::as_str), case)?;
+            0
+        }
         (Val::Flags(set), Type::Flags(flags)) => {
             // Flags are in declaration order and without duplicates, so they have one encoding.
             let mut rest = flags.iter();
             set.iter().all(|flag| rest.any(|declared| declared == flag)).then_some(0)?
         }
         (Val::List(items), Type::List(ty)) => {
-            count_all(items.iter(), std::iter::repeat_n(&**ty, items.len()))?
+            count_all(items.iter(), std::iter::repeat_n(&**ty, items.len()), indexes)?
         }
-        (Val::Tuple(items), Type::Tuple(types)) => count_all(items.iter(), types.iter())?,
+        (Val::Tuple(items), Type::Tuple(types)) => count_all(items.iter(), types.iter(), indexes)?,
         (Val::Record(fields), Type::Record(types))
             if fields.iter().zip(types).all(|((name, _), field)| *name == field.name) =>
         {
-            count_all(fields.iter().map(|(_, val)| val), types.iter().map(|field| &field.ty))?
+            count_all(
+                fields.iter().map(|(_, val)| val),
+                types.iter().map(|field| &field.ty),
+                indexes,
+            )?
         }
         (Val::Variant(case, payload), Type::Variant(cases)) => {
-            let (_, ty) = cases.iter().find(|(name, _)| name == case)?;
-            count_all(payload.as_deref().into_iter(), ty.iter())?
+            let names = cases.iter().map(|(name, _)| name.as_str());
+            let (_, ty) = &cases[indexes.position(ty, names, case)?];
+            count_all(payload.as_deref().into_iter(), ty.iter(), indexes)?
         }
-        (Val::Option(Some(val)), Type::Option(ty)) => count(val, ty)?,
+        (Val::Option(Some(val)), Type::Option(ty)) => count(val, ty, indexes)?,
         (Val::Result(Ok(payload)), Type::Result(ty, _))
         | (Val::Result(Err(payload)), Type::Result(_, ty)) => {
-            count_all(payload.as_deref().into_iter(), ty.as_deref().into_iter())?
+            count_all(payload.as_deref().into_iter(), ty.as_deref().into_iter(), indexes)?
         }
         _ => return None,
     };
     Some(1 + nested)
 }
 
-fn count_all<'a>(
+fn count_all<'a, 't>(
     vals: impl ExactSizeIterator<Item = &'a Val>,
-    types: impl ExactSizeIterator<Item = &'a Type>,
+    types: impl ExactSizeIterator<Item = &'t Type>,
+    indexes: &mut CaseIndexes<'t>,
 ) -> Option<usize> {
     if vals.len() != types.len() {
         return None;
     }
-    vals.zip(types).map(|(val, ty)| count(val, ty)).sum()
+    vals.zip(types).map(|(val, ty)| count(val, ty, indexes)).sum()
 }
 
 #[cfg(test)]
@@ -129,6 +165,13 @@ mod tests {
             ),
             (Val::Enum(text("a")), Type::Enum(vec![text("a")]), Val::Enum(text("b"))),
             (
+                Val::Variant(text("c98"), some(Val::U8(1))),
+                Type::Variant(
+                    (0..100).map(|n| (format!("c{n}"), (n == 98).then_some(Type::U8))).collect(),
+                ),
+                Val::Variant(text("c99"), some(Val::U8(1))),
+            ),
+            (
                 Val::Option(some(Val::U8(1))),
                 Type::Option(Box::new(Type::U8)),
                 Val::Option(some(Val::U16(1))),
@@ -149,8 +192,12 @@ mod tests {
     #[test]
     fn value_of_a_similar_type_is_rejected() {
         for (val, ty, wrong) in samples() {
-            assert!(count(&val, &ty).is_some(), "{val:?} is a {ty}");
-            assert_eq!(count(&wrong, &ty), None, "{wrong:?} is not a {ty}");
+            assert!(count(&val, &ty, &mut CaseIndexes::default()).is_some(), "{val:?} is a {ty}");
+            assert_eq!(
+                count(&wrong, &ty, &mut CaseIndexes::default()),
+                None,
+                "{wrong:?} is not a {ty}"
+            );
         }
     }
 }

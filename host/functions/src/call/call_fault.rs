@@ -132,7 +132,7 @@ fn spent_fuel(error: &wasmtime::Error, state: &CallState) -> String {
 /// consumed.
 fn running_functions(error: &wasmtime::Error) -> Option<String> {
     let frames = error.downcast_ref::<WasmBacktrace>()?.frames().iter();
-    let mut names: Vec<_> = frames.filter_map(|at| function_name(at.func_name()?)).collect();
+    let mut names: Vec<&str> = frames.filter_map(|at| function_name(at.func_name()?)).collect();
     names.dedup();
     names.truncate(FUNCTIONS_NAMED_MAX);
     (!names.is_empty()).then(|| format!("in function {}", names.join(", called by ")))

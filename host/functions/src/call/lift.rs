@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 
 use aspen_core::function::{CallEnd, GuestFault, Type};
+use aspen_core::limits::VALS_BYTES_MAX;
 use aspen_core::val::{Compound, Val, ValEncoder, ValError};
 use aspen_tables::scalar;
 use wasmtime::component::__internal::{InstanceType, LiftContext};
@@ -190,19 +191,29 @@ impl<'a> Reader<'a> {
 
     fn string(&self, bytes: &[u8]) -> Result<Cow<'a, str>> {
         let (start, length) = address_and_length(bytes);
+        // Refuses a long string before it is validated or transcoded.
+        let code_units = |unit, count| -> Result<&'a [u8]> {
+            let text = span(self.memory, start, unit, count, "string")?;
+            if count > VALS_BYTES_MAX {
+                return Err(CallStop::Guest(GuestFault::ResultTooLarge).into());
+            }
+            Ok(text)
+        };
         let units = match self.encoding {
             StringEncoding::Utf8 => {
-                let text = span(self.memory, start, &CanonicalAbiInfo::SCALAR1, length, "string")?;
+                let text = code_units(&CanonicalAbiInfo::SCALAR1, length)?;
                 return Ok(str::from_utf8(text)?.into());
             }
             StringEncoding::CompactUtf16 if length & UTF16_TAG as usize == 0 => {
-                let text = span(self.memory, start, &CanonicalAbiInfo::SCALAR1, length, "string")?;
+                // Latin-1 has the alignment of UTF-16.
+                code_units(&CanonicalAbiInfo::SCALAR2, 0)?;
+                let text = code_units(&CanonicalAbiInfo::SCALAR1, length)?;
                 return Ok(text.iter().copied().map(char::from).collect());
             }
             StringEncoding::CompactUtf16 => length ^ UTF16_TAG as usize,
             StringEncoding::Utf16 => length,
         };
-        let text = span(self.memory, start, &CanonicalAbiInfo::SCALAR2, units, "string")?;
+        let text = code_units(&CanonicalAbiInfo::SCALAR2, units)?;
         let units = text.as_chunks().0.iter().map(|unit| u16::from_le_bytes(*unit));
         Ok(char::decode_utf16(units).collect::<Result<_, _>>()?)
     }
@@ -232,11 +243,10 @@ impl<'a> Reader<'a> {
                 let case = self.types[index].cases.get_index(selected);
                 case.map(|(case, ty)| (Compound::Variant { case, has_payload: ty.is_some() }, *ty))
             }
-            InterfaceType::Enum(index) => self.types[index]
-                .names
-                .iter()
-                .nth(selected)
-                .map(|case| (Compound::Enum(case), None)),
+            InterfaceType::Enum(index) => {
+                let names = &self.types[index].names;
+                (selected < names.len()).then(|| (Compound::Enum(&names[selected]), None))
+            }
             InterfaceType::Option(index) if selected <= 1 => {
                 let is_some = selected == 1;
                 Some((Compound::Option { is_some }, is_some.then_some(self.types[index].ty)))

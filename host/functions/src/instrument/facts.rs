@@ -4,6 +4,7 @@
 //! upload check compares them with its limits. The caller must have validated the module.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use wasmparser::{
     BinaryReaderError, FuncType, FuncValidatorAllocations, FunctionBody, KnownCustom, Name,
@@ -114,14 +115,25 @@ fn function_names(section: NameSectionReader<'_>) -> BTreeMap<u32, String> {
         Name::Function(names) => Some(names.into_iter().map_while(Result::ok)),
         _ => None,
     });
-    let printable = |name: &str| {
-        // Demangle now, because a truncated symbol cannot be demangled. Legacy symbols have no back
-        // references, so demangling takes linear time.
-        let is_legacy = name.starts_with("_ZN");
-        let name = if is_legacy { &format!("{:#}", rustc_demangle::demangle(name)) } else { name };
-        name[..name.floor_char_boundary(NAME_BYTES_MAX)].replace(char::is_control, "?")
-    };
     names.flatten().map(|naming| (naming.index, printable(naming.name))).collect()
+}
+
+/// Demangles a symbol, and truncates the result to [`NAME_BYTES_MAX`].
+fn printable(symbol: &str) -> String {
+    /// Stops the demangler at the limit, because a short symbol can stand for a huge name.
+    struct Truncated(String);
+    impl fmt::Write for Truncated {
+        fn write_str(&mut self, part: &str) -> fmt::Result {
+            let end = part.floor_char_boundary(NAME_BYTES_MAX - self.0.len());
+            self.0.push_str(&part[..end]);
+            if end == part.len() { Ok(()) } else { Err(fmt::Error) }
+        }
+    }
+
+    let mut name = Truncated(String::new());
+    // The only error is that of a truncation.
+    let _ = fmt::write(&mut name, format_args!("{:#}", rustc_demangle::demangle(symbol)));
+    name.0.replace(char::is_control, "?")
 }
 
 fn function_facts(
@@ -156,6 +168,16 @@ mod tests {
         assert_eq!(share("(module (func i32.const 1 i32.const 2 drop drop))"), 10);
         let long = format!("(module (func {}))", "nop ".repeat(320));
         assert_eq!(share(&long), 18);
+    }
+
+    #[test]
+    fn symbol_with_back_references_is_truncated_after_demangling() {
+        assert_eq!(printable("_RNvC4bank8transfer"), "bank::transfer");
+        // A tuple of ten types, nine of which refer to the first.
+        let symbol = format!("_RINvC4bank3sumTNtC4bank7Account{}EE", "Bd_".repeat(9));
+        let name = printable(&symbol);
+        assert!(name.starts_with("bank::sum::<(bank::Account, bank::Account"), "{name}");
+        assert_eq!(name.len(), NAME_BYTES_MAX);
     }
 
     #[test]

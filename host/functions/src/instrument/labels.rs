@@ -40,11 +40,15 @@ pub(crate) fn slots_exceeded<'a>(
 
 /// Returns the name in the label of a function, without the hash that rustc appends; `None` if the
 /// module was stripped.
-pub(crate) fn function_name(label: &str) -> Option<String> {
-    let name = format!("{:#}", rustc_demangle::demangle(label.split_once(' ')?.1));
-    let is_hash = |hash: &str| hash.len() == 16 && hash.bytes().all(|c| c.is_ascii_hexdigit());
-    let plain = name.rsplit_once("::h").filter(|(_, hash)| is_hash(hash));
-    Some(plain.map_or(&*name, |(name, _)| name).to_string()).filter(|name| !name.is_empty())
+pub(crate) fn function_name(label: &str) -> Option<&str> {
+    let (_, mut name) = label.split_once(' ')?;
+    if let Some((plain, hash)) = name.rsplit_once("::h")
+        && hash.len() == 16
+        && hash.bytes().all(|digit| digit.is_ascii_hexdigit())
+    {
+        name = plain;
+    }
+    (!name.is_empty()).then_some(name)
 }
 
 #[cfg(test)]
