@@ -68,7 +68,7 @@ export function table<
   const renamed = new Map(Object.entries(declaration.renamedFrom ?? {}));
   for (const field of renamed.keys())
     if (!Object.hasOwn(fields, field)) throw new TypeError(`table ${name} has no field ${field}`);
-  const source = new Source(name, fields, previous, migrate);
+  const source = new Source(name, fields, renamed, previous, migrate);
   const result: any = new Table(source);
   const indexSchemas = Object.entries<Index<unknown>>(indexes).map(([index, options]) => {
     if (index in result) throw new TypeError(`index ${index} of ${name} has the name of a method`);
@@ -398,13 +398,22 @@ class Source {
   /** The number of row writes so far, by which a scan detects that its page may be stale. */
   writes = 0;
   readonly #migrate: ((old: any) => unknown) | undefined;
+  /** The former name of each renamed field. */
+  readonly #renamed: Map<string, unknown>;
   /** The fields of both versions. `{ ...old }` may carry fields that the new version drops. */
   readonly #known: string[];
   /** The layouts for all fields, and for each list of positions that has been read. */
   readonly #layouts = new Map<string | undefined, ListLayouts>();
 
-  constructor(name: string, fields: Fields, previous?: Fields, migrate?: (old: any) => unknown) {
+  constructor(
+    name: string,
+    fields: Fields,
+    renamed: Map<string, unknown>,
+    previous?: Fields,
+    migrate?: (old: any) => unknown,
+  ) {
     this.name = name;
+    this.#renamed = renamed;
     this.codec = new RowCodec(fields);
     this.previous = previous && new RowCodec(previous);
     this.#migrate = migrate;
@@ -453,10 +462,21 @@ class Source {
     return rows;
   }
 
-  migrate(old: unknown): { row: unknown; values: unknown[] } {
-    const row = this.#migrate!(old);
+  migrate(old: any): { row: unknown; values: unknown[] } {
+    const row: any = this.#migrate!(old);
     try {
-      return { row, values: this.codec.write(row, true, this.#known) };
+      const values = this.codec.write(row, true, this.#known);
+      // The type check accepts the omission of an option or a default, which would erase a value.
+      for (const name of this.codec.names) {
+        if (name in row) continue;
+        const former = this.#renamed.get(name) as string | undefined;
+        const source = [name, former].find((field) => field && old[field] !== undefined);
+        if (source) {
+          const remedy = `return ${name}: old.${source}, or ${name}: undefined to discard the value`;
+          refuse(row, `migrate has omitted ${name}; ${remedy}`);
+        }
+      }
+      return { row, values };
     } catch (error) {
       throw this.#tableError(error);
     }

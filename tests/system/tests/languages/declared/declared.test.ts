@@ -93,3 +93,12 @@ test('derived WIT has the routing, the comments and the names of rows', () => {
 test('indexes have the names that they have in the other languages', () => {
   assert.match(readFileSync('build/tables.jsonl', 'utf8'), /"name":"by_likes"/);
 });
+
+test('migration that omits a value is refused', async () => {
+  const migrate = (title: string, assignee?: string) =>
+    harness().call('migrateTicket', { title, assignee });
+  await assert.rejects(migrate('spread', 'ann'), /omitted owner; return owner: old.assignee/);
+  await assert.rejects(migrate('forget', 'ann'), /omitted votes/);
+  await migrate('spread');
+  await migrate('discard', 'ann');
+});

@@ -1,5 +1,7 @@
 // Declared functions for declared.test.ts. guide.ts holds the code of functions-typescript.md.
 import { mutation, query, store, t, table, timers } from './aspen-guest/index.ts';
+import { encodeItem } from './aspen-guest/record.ts';
+import { migrateRows } from './aspen-guest/tables.ts';
 import { posts } from './guide.ts';
 
 /** It has a migration, which must not prevent the reuse of instances. */
@@ -119,3 +121,24 @@ export function typeErrors(): void {
   // @ts-expect-error: the row lacks fields.
   query({ returns: lines.row, handler: () => ({ shop: 'a' }) });
 }
+
+/** The title of an old row selects how it is migrated. */
+export const tickets = table('ticket', {
+  fields: { title: t.string, owner: t.option(t.string), votes: t.u32.default(0) },
+  tag: 'title',
+  renamedFrom: { owner: 'assignee' },
+  version: 2,
+  previous: { title: t.string, assignee: t.option(t.string), votes: t.u32 },
+  migrate(old) {
+    if (old.title === 'spread') return { ...old };
+    if (old.title === 'forget') return { title: old.title, owner: old.assignee };
+    return { title: old.title, owner: undefined, votes: undefined };
+  },
+});
+
+export const migrateTicket = query({
+  args: { title: t.string, assignee: t.option(t.string) },
+  handler({ title, assignee }) {
+    migrateRows(encodeItem(['ticket', [[title, assignee ?? null, 7n]]]));
+  },
+});
