@@ -121,7 +121,7 @@ impl Echo {
         call
     }
 
-    /// Plain bytes use a fast path.
+    /// Plain bytes, which are copied as a whole.
     pub fn raw(&self, bytes: &[u8]) -> typed::Call<Vec<u8>> {
         let mut call = self.component.call("raw");
         call.arg(bytes);

@@ -93,7 +93,7 @@ export type Echo = {
   tuples(one: [number], two: [number, [string, boolean]]): [[number], [number, [string, boolean]]];
   results(items: ({ tag: 'ok'; val: Cents } | { tag: 'err'; val: { tag: 'ok' } | { tag: 'err' } })[], bare: { tag: 'ok' } | { tag: 'err'; val: string }, ok: { tag: 'ok'; val: number } | { tag: 'err' }): [({ tag: 'ok'; val: Cents } | { tag: 'err'; val: { tag: 'ok' } | { tag: 'err' } })[], { tag: 'ok' } | { tag: 'err'; val: string }, { tag: 'ok'; val: number } | { tag: 'err' }];
   optional(text: string | undefined, bytes: Uint8Array | undefined, call: string[]): [string | undefined, Uint8Array | undefined, string[]];
-  /** Plain bytes use a fast path. */
+  /** Plain bytes, which are copied as a whole. */
   raw(bytes: Uint8Array): Uint8Array;
   /**
    * Returns the amount unless a problem is given.

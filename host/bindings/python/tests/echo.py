@@ -127,7 +127,7 @@ class Echo(aspen.Component):
         return returned
 
     def raw(self, bytes_: bytes, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> bytes:
-        """Plain bytes use a fast path."""
+        """Plain bytes, which are copied as a whole."""
         returned: bytes = self._run("raw", (bytes_,), key, cross_shard, query)
         return returned
 
@@ -202,7 +202,7 @@ class AsyncEcho(aspen.AsyncComponent):
         return returned
 
     async def raw(self, bytes_: bytes, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> bytes:
-        """Plain bytes use a fast path."""
+        """Plain bytes, which are copied as a whole."""
         returned: bytes = await self._run("raw", (bytes_,), key, cross_shard, query)
         return returned
 
