@@ -447,7 +447,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::RecoverHalfReshard => {
             "--scenario lifecycle --nodes 3 --shards 2 --steps lag:5+0,shrink:0+2500,recover:1+0"
         }
-        Bug::AbortOnRecovery => "--scenario lifecycle --actions recover,lag,crash",
+        Bug::AbortOnRecovery => "--scenario lifecycle --nodes 3 --shards 4 --actions recover,lag",
         Bug::UnsafeAddVoter => "--scenario replace",
         Bug::IgnoreZones | Bug::SystemIgnoresZones => "--scenario zones",
         Bug::KeepDeadReplica => "--scenario replicas",
