@@ -1,11 +1,13 @@
 //! Tests that a data directory that is corrupt, mismatched or already in use is either repaired or
 //! rejected with a clear error, without losing data.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use aspen_client::{KeyRange, ScanOptions};
+use aspen_client::{Client, KeyRange, ScanOptions};
 use aspen_core::ids::ShardId;
-use aspen_node::Timing;
+use aspen_node::{Timing, WAITS_FOR_SNAPSHOT};
 use aspen_server::dev::DevCluster;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::lone_node::until;
@@ -87,11 +89,10 @@ async fn storage_lost_state_is_rebuilt_from_the_log() {
     cluster.stop().await;
 }
 
-/// The log has been purged up to the snapshot, and both the snapshot and the state are lost.
-#[tokio::test(flavor = "multi_thread")]
-async fn storage_lost_state_without_a_complete_log_is_fetched_from_another_replica() {
+/// Returns three nodes, of which the first has purged its log up to a snapshot.
+async fn with_purged_log() -> (Cluster, Client) {
     let timing = Timing { snapshot_interval: 60, log_keep: 5, ..Timing::default() };
-    let mut cluster = Cluster::with_timing(3, timing).await;
+    let cluster = Cluster::with_timing(3, timing).await;
     let client = cluster.client().await;
     let first = |cluster: &Cluster| {
         let node = cluster.servers[0].as_ref().unwrap().node();
@@ -103,6 +104,52 @@ async fn storage_lost_state_without_a_complete_log_is_fetched_from_another_repli
         n += 1;
     }
     cluster.equal_digests().await;
+    (cluster, client)
+}
+
+/// Failed reads look like corruption, and no other replica is running.
+#[tokio::test(flavor = "multi_thread")]
+async fn storage_replica_that_waits_for_a_snapshot_uses_its_files_once_they_are_readable() {
+    let (mut cluster, client) = with_purged_log().await;
+    client.put("k7", "last").await.unwrap();
+    for node in 0..3 {
+        cluster.stop_node(node).await;
+    }
+    let mut originals = vec![];
+    for entry in std::fs::read_dir(cluster.directory(0).join("shard-0")).unwrap() {
+        let path = entry.unwrap().path();
+        if path.extension().is_some_and(|it| it == "db") {
+            let file = File::options().read(true).write(true).open(path).unwrap();
+            let mut page = [0; 4096];
+            file.read_exact_at(&mut page, 0).unwrap();
+            file.write_all_at(&[0xa5; 4096], 0).unwrap();
+            originals.push((file, page));
+        }
+    }
+
+    cluster.start_node(0).await;
+    let node = cluster.servers[0].as_ref().unwrap().node().clone();
+    let failure = || node.shard_status(ShardId::new(0)).unwrap().failed;
+    assert!(failure().is_some_and(|it| it.starts_with(WAITS_FOR_SNAPSHOT)), "{:?}", failure());
+    for (file, page) in originals {
+        file.write_all_at(&page, 0).unwrap();
+    }
+    until("the replica opens", async || failure().is_none()).await;
+    drop(node);
+
+    for node in 1..3 {
+        cluster.start_node(node).await;
+    }
+    cluster.equal_digests().await;
+    assert_eq!(client.get("k7").await.unwrap().unwrap().value.as_bytes(), b"last");
+    client.close().await;
+    cluster.stop().await;
+}
+
+/// Both the snapshot and the state are lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn storage_lost_state_without_a_complete_log_is_fetched_from_another_replica() {
+    let (mut cluster, client) = with_purged_log().await;
     cluster.stop_node(0).await;
     std::fs::remove_dir_all(cluster.directory(0).join("shard-0")).unwrap();
     client.put("k7", "meanwhile").await.unwrap();
