@@ -144,8 +144,8 @@ fn documents_on_functions() -> Vec<Phrase> {
         ("compiling a component | {} s of CPU, {}", compiling(1, 1)),
         ("s of CPU, 1 GiB | {} s of CPU, {} |", compiling(9, 3)),
         (
-            "components, aliases | {} of each; {} large components; {} versions per alias",
-            vec![n(COMPONENTS_MAX), n(LARGE_COMPONENTS_MAX), n(ALIAS_HISTORY_MAX)],
+            "components, aliases | {} of each; {} versions per alias",
+            vec![n(COMPONENTS_MAX), n(ALIAS_HISTORY_MAX)],
         ),
         ("default key scopes exceed {}", vec![bytes(ALIAS_BYTES_MAX)]),
         ("log lines | {} of {} bytes", vec![n(LOG_LINES_MAX), n(LOG_LINE_BYTES_MAX)]),
@@ -177,7 +177,11 @@ fn documents_on_large_components() -> Vec<Phrase> {
                 bytes(UPLOAD_PART_BYTES_MAX),
             ],
         ),
-        ("| components per cluster | {} | {} |", vec![n(COMPONENTS_MAX), n(LARGE_COMPONENTS_MAX)]),
+        (
+            "| per cluster | {} components | {} in total |",
+            vec![n(COMPONENTS_MAX), bytes(LARGE_COMPONENTS_BYTES_MAX)],
+        ),
+        ("keeps at most {} of large components", vec![bytes(ALIAS_LARGE_BYTES_MAX)]),
         (
             large_fuel,
             vec![

@@ -1,10 +1,12 @@
 """The Python SDK for Aspen functions.
 
-A function runs inside the replicated state machine, next to the data. `store` reads and writes
-keys; `tables` stores typed rows with indexes; `context` provides the timestamp, random seed and
-caller. `raise Err(value)` discards the call's writes and returns the value to the caller as an
-error, as does a `TableError` if the error type is `string`. Any other exception faults the call,
-and its traceback is written to the call log. `timers` calls an export later.
+A function runs inside the replicated state machine, next to the data. `mutation` and `query` export
+one. `Table` stores typed rows with indexes; `store` reads and writes keys; `context` provides the
+timestamp, random seed and caller; `timers` calls an export later.
+
+`raise Err(value)` discards the call's writes and returns the value to the caller as an error, as
+does a `TableError` if the error type is `str`. Any other exception faults the call, and its
+traceback is written to the call log.
 """
 
 import sys
@@ -16,9 +18,14 @@ if sys.platform == "wasi":
 from componentize_py_types import Err
 
 from . import context, store, timers
+from .functions import mutation, query
 from .keys import Key, parts
+from .tables import F32, S8, S16, S32, U8, U16, U32, U64, Digits, Table, TableError
 
-__all__ = ["Err", "Key", "context", "parts", "store", "timers"]
+__all__ = [
+    "mutation", "query", "Err", "context", "store", "timers", "Key", "parts",
+    "Table", "TableError", "Digits", "F32", "S8", "S16", "S32", "U8", "U16", "U32", "U64",
+]  # fmt: skip
 
 # The bindings make `Err` a frozen dataclass. `contextlib` assigns `__traceback__`, so an `Err`
 # raised inside a `@contextmanager` block would turn into a `FrozenInstanceError`.

@@ -7,8 +7,9 @@ A conversion passes on any value that it does not recognize, and the encoder or 
 import json
 import math
 import re
-from collections.abc import Callable, Sequence
-from dataclasses import Field, fields, is_dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import MISSING, Field, fields, is_dataclass
 from enum import Enum, EnumType, Flag
 from functools import lru_cache, partial
 from keyword import iskeyword
@@ -97,6 +98,37 @@ class RowType(Generic[T]):
         stem = attribute.removesuffix("_")
         return stem if iskeyword(stem) else attribute
 
+    def defaulted_fields_in(
+        self, previous: "RowType[Any]", renamed_from: Mapping[str, str]
+    ) -> dict[str, str]:
+        """Returns the name in `previous` of each field that is there and has a default here."""
+        former = {}
+        for field in fields(self._cls):  # type: ignore[arg-type]
+            has_default = field.default is not MISSING or field.default_factory is not MISSING
+            for name in (field.name, renamed_from.get(field.name)):
+                if has_default and name in previous._attributes:
+                    former[field.name] = name
+        return former
+
+    @contextmanager
+    def requiring(self, required: list[str]) -> Iterator[None]:
+        """Within the block, the dataclass raises `TypeError` instead of using these defaults."""
+        cls: Any = self._cls
+        initialize = cls.__init__
+
+        def checked(row: T, *args: Any, **named: Any) -> None:
+            for name in required:
+                if name not in named and name not in cls.__match_args__[: len(args)]:
+                    remedy = f"pass {name}= with its old value, or with another to discard that"
+                    raise TypeError(f"the migration has omitted {cls.__name__}.{name}; {remedy}")
+            initialize(row, *args, **named)
+
+        cls.__init__ = checked
+        try:
+            yield
+        finally:
+            cls.__init__ = initialize
+
     def check(self, row: T) -> None:
         # The additional fields of a subclass would be lost.
         if type(row) is not self._cls:
@@ -118,17 +150,17 @@ class RowType(Generic[T]):
 def case_name(case: Any) -> str:
     """Returns the stored name of an enum member or case class. WIT cases keep their WIT names."""
     if not isinstance(case, Enum):
-        return _kebab_case(case.__name__.rpartition("_")[2])
+        return kebab_case(case.__name__.rpartition("_")[2])
     if isinstance(case.value, str):
         return case.value
-    return _kebab_case(case.name)
+    return kebab_case(case.name)
 
 
 def snake_case(name: str) -> str:
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", name).lower()
 
 
-def _kebab_case(name: str) -> str:
+def kebab_case(name: str) -> str:
     return snake_case(name.lower() if name.isupper() else name).strip("_").replace("_", "-")
 
 

@@ -1,4 +1,4 @@
-"""The module that componentize-py builds: `app.WitWorld`, with each export wrapped.
+"""The module that componentize-py builds: the application's functions, each of them wrapped.
 
 Guarantees that a call begins with the entry's clock and seed, that its result fits the WIT type,
 and that an exception reaches the caller as the cause of the fault, with a traceback in the log.
@@ -12,13 +12,18 @@ import os
 import sys
 import warnings
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import wit_world
 from componentize_py_types import Err
 
-from . import _sandbox, context
-from ._wit import Function, Type
+from . import _sandbox, context, tables
+from ._derive import World, declared_functions
+from ._types import Function, Type, export_key, exports
+from ._values import check, conversion, unchanged
+from ._wit import check_method, method_name, written_function
+from .functions import _declared
 
 # A call cannot load modules from disk, but the standard library imports some lazily. If a module on
 # the left is loaded, the build preloads those on the right. Each one adds memory, which costs fuel
@@ -49,35 +54,48 @@ _MIGRATION = {
     "result": {"Result": [{"List": "U8"}, "String"]},
 }
 
+# The result of the call. Freeing it would cost fuel, and the host resets the memory anyway.
+_kept: list[Any] = []
+
+# The number of new containers after which CPython looks for cycles. With the default of 2,000, it
+# would traverse a long result many times.
+_GC_THRESHOLD = 50_000
+
 # The coroutines that were dropped without running. CPython only warns of them, through this hook.
 _unawaited: list[str] = []
 warnings._warn_unawaited_coroutine = lambda coroutine: _unawaited.append(coroutine.__qualname__)
 
 
-def _export(function: Function, method: Callable[..., Any], tables: Any) -> Callable[..., Any]:
-    returns_messages = function.error is not None and function.error.kind == "String"
-    table_error = tables.TableError if tables and returns_messages else ()
-    params = list(function.params.values())
-    lifts = any(it.is_converted for it in params)
+def _export(function: Function, bound: Function, code: Callable[..., Any]) -> Callable[..., Any]:
+    """Wraps a function. `bound` is its signature with the classes of the bindings."""
+    pairs = zip(bound.params.values(), function.params.values())
+    lifts = [conversion(source, target, is_result=False) for source, target in pairs]
+    has_lifts = any(lift is not unchanged for lift in lifts)
+    lower_result = _lowering(function.result, bound.result, f"result of {function.name}")
+    lower_error = None
+    table_error: Any = ()
+    if function.error and bound.error:
+        lower_error = _lowering(function.error, bound.error, f"error of {function.name}")
+        table_error = tables.TableError if function.error.kind == "String" else ()
 
     def call(*args: Any) -> Any:
         _sandbox.begin_call()
         try:
             try:
-                result = method(*(map(Type.lift, params, args) if lifts else args))
+                if has_lifts:
+                    args = tuple([lift([arg])[0] for lift, arg in zip(lifts, args)])
+                result = code(*args)
             except Err as error:
-                if function.error is None:
+                if lower_error is None:
                     raise
-                function.error.check(error.value, f"error of {function.name}")
                 # componentize-py does not recognize a subclass.
-                refusal = Err(function.error.lower(error.value))
+                refusal = Err(lower_error(error.value))
             except table_error as error:
                 refusal = Err(str(error))
             else:
                 if _unawaited:
                     raise RuntimeError(f"coroutine {_unawaited[0]} was never awaited")
-                function.result.check(result, f"result of {function.name}")
-                return function.result.lower(result)
+                return lower_result(result)
             finally:
                 _sandbox.flush_output()
         except BaseException as error:
@@ -88,6 +106,20 @@ def _export(function: Function, method: Callable[..., Any], tables: Any) -> Call
         raise refusal
 
     return call
+
+
+def _lowering(ty: Type, bound: Type, path: str) -> Callable[[Any], Any]:
+    """Returns a function that checks a value, and converts it to the classes of the bindings."""
+    convert = conversion(ty, bound, is_result=True)
+
+    def lower(value: Any) -> Any:
+        values = [value]
+        check(ty, values, path)
+        converted = convert(values)
+        _kept.append((values, converted))
+        return converted[0]
+
+    return lower
 
 
 def _frames(error: BaseException) -> list[tuple[str, int, str]]:
@@ -131,30 +163,60 @@ def _log_fault(error: BaseException) -> None:
     context.log(f"failed: {type(error).__name__}{place}: {_message(error)}")
 
 
-def _no_migration(_rows: bytes) -> bytes:
-    raise Err("the component declares no tables")
+def _written_exports() -> dict[str, Callable[..., Any]]:
+    """Wraps the methods of `app.WitWorld`, which implements the WIT in the directory `wit`."""
+    world = importlib.import_module("app").WitWorld()
+    if _declared:
+        raise TypeError("@mutation and @query would be ignored; remove them, or the directory wit")
+    with open(_PROJECT + "build/functions.json", encoding="utf-8") as file:
+        functions = list(map(written_function, json.load(file)))
+
+    wrapped = {}
+    for function in functions:
+        method = getattr(world, function.name)
+        check_method(function, method)
+        exports[export_key(function.wit_name)] = function
+        wrapped[function.name] = _export(function, function, method)
+    return wrapped
+
+
+def _declared_exports() -> dict[str, Callable[..., Any]]:
+    """Wraps the functions that have a decorator."""
+    functions = declared_functions()
+    world = World(functions)
+    with open(_PROJECT + "build/derived.wit", encoding="utf-8") as file:
+        if not file.read().endswith("{\n" + world.body + "}\n"):
+            raise TypeError("a declaration depends on the Python version, the platform or the time")
+
+    wrapped = {}
+    for function in functions:
+        bound = replace(
+            function,
+            params={name: world.bound(ty, wit_world) for name, ty in function.params.items()},
+            result=world.bound(function.result, wit_world),
+            error=function.error and world.bound(function.error, wit_world),
+        )
+        code = _declared[function.wit_name].positional()
+        exports[export_key(function.name)] = function
+        wrapped[method_name(function.wit_name)] = _export(function, bound, code)
+    return wrapped
 
 
 def _load() -> type:
     # The SDK implements this export, so the app's base class must not require it.
-    migration = Function(_MIGRATION)
+    migration = written_function(_MIGRATION)
     delattr(wit_world.WitWorld, migration.name)
     abc.update_abstractmethods(wit_world.WitWorld)
     try:
-        world = importlib.import_module("app").WitWorld()
+        wrapped = _written_exports() if os.path.isdir(_PROJECT + "wit") else _declared_exports()
     except ModuleNotFoundError as error:
         error.add_note("a function can import only pure Python packages from requirements.txt")
         raise
-    # Not imported here: its memory would cost fuel in apps without tables too.
-    tables = sys.modules.get("aspen_guest.tables")
-    if tables and (schemas := tables._schemas()):
+    wrapped[migration.name] = _export(migration, migration, tables._migrate)
+
+    if schemas := tables._schemas():
         with open(_PROJECT + "build/tables.jsonl", "w", encoding="utf-8") as file:
             file.writelines(json.dumps(schema) + "\n" for schema in schemas)
-    with open(_PROJECT + "build/functions.json", encoding="utf-8") as file:
-        functions = [Function(signature) for signature in json.load(file)]
-    methods = {it: getattr(world, it.name) for it in functions}
-    methods[migration] = tables._migrate if tables else _no_migration
-    exports = {it.name: staticmethod(_export(it, method, tables)) for it, method in methods.items()}
     for module, needed in _LAZY_IMPORTS.items():
         if module in sys.modules:
             for name in needed:
@@ -163,7 +225,8 @@ def _load() -> type:
     gc.collect()
     _unawaited.clear()
     gc.freeze()
-    return type("WitWorld", (), exports)
+    gc.set_threshold(_GC_THRESHOLD)
+    return type("WitWorld", (), {name: staticmethod(call) for name, call in wrapped.items()})
 
 
 WitWorld = _load()

@@ -10,8 +10,8 @@ from decimal import Decimal
 from importlib import import_module
 from typing import Any
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_MICROSECOND = timedelta(microseconds=1)
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+MICROSECOND = timedelta(microseconds=1)
 
 FIELDS = {"Decimal": "decimal_text", "Timestamp": "unix_micros", "Uuid": "uuid_text"}
 """The only field of each record in `aspen:function/types`."""
@@ -31,7 +31,7 @@ def kind_of(cls: Any) -> str | None:
 
 
 def from_micros(micros: int | str) -> datetime:
-    return _EPOCH + timedelta(0, 0, int(micros))
+    return EPOCH + timedelta(0, 0, int(micros))
 
 
 def to_host(value: Any) -> int | str | None:
@@ -39,6 +39,6 @@ def to_host(value: Any) -> int | str | None:
     if isinstance(value, datetime):
         if value.utcoffset() is None:
             raise ValueError("the datetime needs a time zone, such as UTC")
-        return (value - _EPOCH) // _MICROSECOND
+        return (value - EPOCH) // MICROSECOND
     is_uuid = "uuid" in sys.modules and isinstance(value, sys.modules["uuid"].UUID)
     return str(value) if is_uuid or isinstance(value, Decimal) else None

@@ -1,9 +1,11 @@
-"""Builds the component, and the bindings of `wit/` for tests and editors. `aspen build` runs this.
+"""Builds the component, and the bindings for tests and editors. `aspen build` runs this.
 
 The compiler lives in `.venv`. The packages of `requirements.txt` live in
 `build/lib/site-packages`, which is installed again whenever the requirements change. The component
-gets those packages and no others. Prints the path of the component. If it declares tables, `_entry`
-writes their schemas to `tables.jsonl` in the same directory while the compiler loads the app.
+gets those packages and no others. Prints the path of the component. Also writes to `build`:
+
+    tables.jsonl   the schemas, if the app declares tables
+    derived.wit    the WIT of the decorated functions, unless the project has a directory `wit`
 """
 
 import os
@@ -19,6 +21,7 @@ COMPILER_VERSION = "0.25.1"
 
 ROOT = Path(__file__).resolve().parent.parent
 BUILD = ROOT / "build"
+DERIVED = BUILD / "derived.wit"
 VENV = ROOT / ".venv"
 PIP = [VENV / "bin/python", "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
 
@@ -36,6 +39,11 @@ def main() -> None:
     (BUILD / "functions.json").write_text(functions, encoding="utf-8")
     install_compiler()
     install_packages()
+    has_wit = (ROOT / "wit").is_dir()
+    DERIVED.unlink(missing_ok=True)
+    if not has_wit:
+        # The app imports the SDK, which needs bindings, so this comes before its functions.
+        DERIVED.write_text(f"package component:%{project_name()};\nworld %{project_name()} {{}}\n")
     world = extend_world(IMPORTS)
     component = BUILD / f"{world}.component.wasm"
     compiler = [VENV / "bin/componentize-py", "--quiet", "--wit-path=build/wit", "--world", world]
@@ -43,12 +51,24 @@ def main() -> None:
     shutil.rmtree(BUILD / "bindings", ignore_errors=True)
     run(*compiler, "bindings", "build/bindings")
     use_native_types()
+    if not has_wit:
+        run(VENV / "bin/python", "-m", "aspen_guest._derive", world, DERIVED)
     extend_world(IMPORTS + MIGRATION)
     (BUILD / "tables.jsonl").unlink(missing_ok=True)
     # componentize-py bundles `site-packages` from VIRTUAL_ENV, or from the system if it is unset.
     arguments = ["componentize", "--stub-wasi", "aspen_guest._entry", "--output", component]
     run(*compiler, *arguments, VIRTUAL_ENV=str(BUILD))
     print(component)
+
+
+def project_name() -> str:
+    """Returns the name in pyproject.toml, or else that of the directory, as a WIT name."""
+    import tomllib  # Older versions lack it, and must get to the version check.
+
+    file = ROOT / "pyproject.toml"
+    settings = tomllib.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
+    words = re.findall("[a-z0-9]+", settings.get("project", {}).get("name", ROOT.name).lower())
+    return "-".join(words if words and words[0][0].isalpha() else ["app", *words])
 
 
 def use_native_types() -> None:
@@ -68,9 +88,16 @@ def use_native_types() -> None:
 
 
 def extend_world(items: str) -> str:
-    """Copies `wit` to `build/wit`, adds `items` to its world, and returns the world's name."""
+    """Copies the WIT to `build/wit`, adds `items` to its world, and returns the world's name."""
     shutil.rmtree(BUILD / "wit", ignore_errors=True)
-    shutil.copytree(ROOT / "wit", BUILD / "wit", copy_function=shutil.copyfile)
+    dependency = BUILD / "wit/deps/aspen-function/aspen.wit"
+    dependency.parent.mkdir(parents=True)
+    shutil.copyfile(ROOT / "aspen_guest/aspen.wit", dependency)
+    if DERIVED.exists():
+        shutil.copyfile(DERIVED, BUILD / "wit/derived.wit")
+    else:
+        copy = shutil.copyfile
+        shutil.copytree(ROOT / "wit", BUILD / "wit", copy_function=copy, dirs_exist_ok=True)
     for file in sorted((BUILD / "wit").glob("*.wit")):
         text = file.read_text(encoding="utf-8")
         code = re.sub(r"//.*|/\*[\s\S]*?\*/", lambda comment: " " * len(comment[0]), text)

@@ -124,6 +124,7 @@ class Table(Generic[Row]):
             if not hints:
                 raise TypeError("annotate the parameter of `migrate` with the previous dataclass")
             self._previous, self._migrate = RowType(hints[0]), migrate
+            self._former = self._row.defaulted_fields_in(self._previous, renamed_from or {})
             self._schema["previous"] = {"export": "aspen-migrate", "fields": self._previous.schema}
         _declared.append(self)
 
@@ -227,7 +228,11 @@ class Table(Generic[Row]):
             _columns.message = outer
 
     def _old(self, found: dict[str, Any], fields: Sequence[str] | None) -> Any:
-        row = self._migrate(self._previous.load(*found["previous"]))
+        old = self._previous.load(*found["previous"])
+        # A default in place of a forgotten argument would erase the value in every row.
+        kept = [field for field, former in self._former.items() if getattr(old, former) is not None]
+        with self._row.requiring(kept):
+            row = self._migrate(old)
         return row if fields is None else tuple(getattr(row, field) for field in fields)
 
     def _write(self, operation: _host.Operation, row: Row) -> None:

@@ -1,11 +1,11 @@
 """Tests a function's built component in the engine that a node uses. Run tests with `aspen test`.
 
     shard = Harness()
-    assert shard.call("add", "hits", 2) == 2
+    assert shard.call(app.add, "hits", 2) == 2
     assert shard.get_u64("hits") == 2
 
-Calls have real fuel, memory limits and tag rules. Arguments and results are the types of
-`wit_world`. The harness holds the keys and sends them with each call (docs/design/aspen-test.md).
+Calls have real fuel, memory limits and tag rules. Arguments and results have the function's own
+types. The harness holds the keys and sends them with each call (docs/design/aspen-test.md).
 """
 
 import functools
@@ -14,17 +14,24 @@ import os
 import socket
 import struct
 from collections.abc import Callable
-from typing import Any
+from pathlib import Path
+from typing import Any, ParamSpec, TypeVar, overload
 
-from componentize_py_types import Err, Some
+from componentize_py_types import Err
 from wit_world.imports.store import Entry, Versioned
 
 from . import formats
 from ._arguments import Bytes, to_bytes
-from ._scalars import FIELDS, to_host
-from ._wit import INTEGERS, Function, Type
+from ._derive import declared_functions
+from ._scalars import FIELDS, from_micros, to_host
+from ._types import INTEGERS, Function, Type
+from ._values import check
+from ._wit import written_function
 
 __all__ = ["Fault", "Harness"]
+
+Params = ParamSpec("Params")
+Result = TypeVar("Result")
 
 _COUNTERS = ("version", "create_revision", "mod_revision")
 # The prefix of the records in which the engine keeps TTLs and timers.
@@ -59,28 +66,32 @@ class Harness:
         self._cross_shard = cross_shard
         self._records: dict[bytes, Versioned] = {}
 
-    def call(self, name: str, /, *args: Any) -> Any:
-        """Calls an export by its Python or WIT name, applies its writes and returns its result.
+    @overload
+    def call(
+        self, function: Callable[Params, Result], /, *args: Params.args, **named: Params.kwargs
+    ) -> Result: ...
+    @overload
+    def call(self, function: str, /, *args: Any, **named: Any) -> Any: ...
+    def call(self, function: Any, /, *args: Any, **named: Any) -> Any:
+        """Calls an export in the component, applies its writes and returns its result.
 
-        Raises `Err` if the function returns an error, and `Fault` if it faults.
+        `function` is the exported function, or its Python or WIT name. Raises `Err` if it returns
+        an error, and `Fault` if it faults.
         """
-        function = _function(name)
-        if len(args) != len(function.params):
-            raise TypeError(f"{name} takes {len(function.params)} arguments, not {len(args)}")
-        for (param, ty), value in zip(function.params.items(), args):
-            ty.check(value, f"argument {param}")
-        response = self._request(
-            op="call",
-            function=function.wit_name,
-            args=list(map(_encode, function.params.values(), args)),
-        )
+        export = _function(getattr(function, "__name__", function))
+        encoded = []
+        for (param, ty), value in zip(export.params.items(), export.arguments(args, named)):
+            check(ty, [value], f"argument {param}")
+            encoded.append(_encode(ty, value))
+
+        response = self._request(op="call", function=export.wit_name, args=encoded)
         self._apply(response)
         result = response["result"]
-        if function.error is None:
-            return _decode(function.result, result)
+        if export.error is None:
+            return _decode(export.result, result)
         if result["tag"] == "err":
-            raise Err(_decode(function.error, result.get("val")))
-        return _decode(function.result, result.get("val"))
+            raise Err(_decode(export.error, result.get("val")))
+        return _decode(export.result, result.get("val"))
 
     def advance(self, ms: int) -> None:
         """Advances the time. Keys expire and timers fire in order, each at its due time.
@@ -193,7 +204,10 @@ def _request(**request: Any) -> dict[str, Any]:
 
 @functools.cache
 def _function(name: str) -> Function:
-    functions = [Function(signature) for signature in _request(op="describe")["functions"]]
+    if (Path(__file__).parent.parent / "wit").is_dir():
+        functions = list(map(written_function, _request(op="describe")["functions"]))
+    else:
+        functions = declared_functions()
     for function in functions:
         if name in (function.name, function.wit_name):
             return function
@@ -214,28 +228,30 @@ def _encode(ty: Type, value: Any) -> Any:
             return str(to_host(value))
         case "F32" | "F64":
             return struct.pack(">d", value).hex()
-        case "Bytes":
-            return value.hex()
+        case _ if _is_bytes(ty):
+            return bytes(value).hex()
         case "List":
-            return [_encode(ty.parts[0], item) for item in value]
+            return [_encode(ty.parts[0], item) for item in ty.items_of(value)]
         case "Tuple":
             return list(map(_encode, ty.parts, value))
         case "Record":
-            fields = [getattr(value, field) for field in ty.cls.__match_args__]
+            fields = [getattr(value, attribute) for attribute in ty.members]
             return dict(zip(ty.names, map(_encode, ty.parts, fields)))
         case "Enum":
-            return ty.names[value.value]
+            return ty.names[ty.members.index(value)]
         case "Flags":
-            return [name for bit, name in enumerate(ty.names) if value.value >> bit & 1]
+            return [name for name, is_set in zip(ty.names, ty.flags_of(value)) if is_set]
         case "Option" if value is None:
             return {"tag": "none"}
         case "Option":
-            return {"tag": "some", "val": _encode(ty.parts[0], value.value if ty.cls else value)}
+            return {"tag": "some", "val": _encode(ty.parts[0], value)}
+        case "Some":
+            return _encode(ty.parts[0], value.value)
         case "Variant" | "Result":
-            index = ty.cases.index(type(value))
-            if ty.parts[index].kind == "Unit":
-                return {"tag": ty.names[index]}
-            return {"tag": ty.names[index], "val": _encode(ty.parts[index], value.value)}
+            position, payload = ty.case_of(value)
+            if ty.parts[position].kind == "Unit":
+                return {"tag": ty.names[position]}
+            return {"tag": ty.names[position], "val": _encode(ty.parts[position], payload)}
     return value
 
 
@@ -243,30 +259,35 @@ def _decode(ty: Type, value: Any) -> Any:
     match ty.kind:
         case kind if kind in INTEGERS:
             return int(value)
-        case kind if kind in FIELDS:
-            return ty.from_host(value)
+        case "Timestamp":
+            return from_micros(value)
+        case "Decimal" | "Uuid":
+            return ty.cls(value)
         case "F32" | "F64":
             return struct.unpack(">d", bytes.fromhex(value))[0]
-        case "Bytes":
-            return bytes.fromhex(value)
+        case _ if _is_bytes(ty):
+            return ty.cls(bytes.fromhex(value))
         case "List":
-            return [_decode(ty.parts[0], item) for item in value]
+            return ty.cls(_decode(ty.parts[0], item) for item in value)
         case "Tuple":
             return tuple(map(_decode, ty.parts, value))
         case "Record":
-            return ty.cls(*map(_decode, ty.parts, [value[name] for name in ty.names]))
+            return ty.record_of(*map(_decode, ty.parts, [value[name] for name in ty.names]))
         case "Enum":
-            return ty.cls(ty.names.index(value))
+            return ty.members[ty.names.index(value)]
         case "Flags":
-            return ty.cls(sum(1 << ty.names.index(name) for name in value))
+            return ty.with_flags(name in value for name in ty.names)
         case "Option" if value["tag"] == "none":
             return None
         case "Option":
-            inner = _decode(ty.parts[0], value["val"])
-            return Some(inner) if ty.cls else inner
+            return _decode(ty.parts[0], value["val"])
+        case "Some":
+            return ty.with_case(0, _decode(ty.parts[0], value))
         case "Variant" | "Result":
-            index = ty.names.index(value["tag"])
-            if ty.kind == "Variant" and ty.parts[index].kind == "Unit":
-                return ty.cases[index]()
-            return ty.cases[index](_decode(ty.parts[index], value.get("val")))
+            position = ty.names.index(value["tag"])
+            return ty.with_case(position, _decode(ty.parts[position], value.get("val")))
     return value
+
+
+def _is_bytes(ty: Type) -> bool:
+    return ty.kind == "Bytes" or ty.kind == "List" and ty.parts[0].kind == "U8"

@@ -12,6 +12,7 @@ import { isPlain, milliseconds, refuse } from './values.ts';
  * Creates or replaces a timer that calls the export `target` at `atMs`, in Unix milliseconds. With
  * `everyMs` (at least 1,000), the timer repeats. The current call faults if the export does not
  * exist, is cross-shard, or would not accept `args`, which are in the order of its parameters.
+ * Options at the end may be omitted.
  */
 export function set(
   name: Bytes,

@@ -79,12 +79,17 @@ pub const NAME_BYTES_MAX: usize = 64;
 pub const COMPONENT_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum size of a large component (one above [`COMPONENT_BYTES_MAX`]), such as an interpreter
-/// bundled with its program. A JavaScript component is about 12 MB and a Python component about 18
-/// MB. Large components are uploaded in parts.
+/// bundled with its program. A Python component is about 18 MB. Large components are uploaded in
+/// parts.
 pub const LARGE_COMPONENT_BYTES_MAX: usize = 24 << 20;
 
-/// Maximum number of large components. Together they use at most 384 MiB on each replica.
-pub const LARGE_COMPONENTS_MAX: usize = 16;
+/// Maximum total size of the large components, which each replica stores on its disk. This is
+/// enough for over 100 in Python.
+pub const LARGE_COMPONENTS_BYTES_MAX: usize = 2 << 30;
+
+/// Total size of an alias's large components beyond which a deployment drops the oldest from its
+/// history. This keeps five releases in Python, and leaves capacity for other aliases.
+pub const ALIAS_LARGE_BYTES_MAX: usize = 96 << 20;
 
 /// Maximum size of one part of a multipart upload: 1 MiB, so that a part does not delay other
 /// entries or heartbeats for long.

@@ -13,7 +13,7 @@ use crate::ids::{Fuel, LayoutId, LeaseId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
     ALIASES_MAX, CATALOG_BYTES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, JOBS_RUNNING_MAX,
-    LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX,
+    LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_BYTES_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX,
     LEASED_KEYS_BYTES_MAX, LEASES_MAX, METERED_UNIT_BYTES, PREPARED_MAX, QUOTAS_MAX,
     RANGE_READ_KEYS_MAX, READS_BYTES_MAX, RESULTS_BYTES_MAX, TIMER_ARGS_BYTES_MAX,
     TIMER_INTERVAL_MS, TIMER_NAME_BYTES_MAX, TIMERS_BYTES_MAX, TIMERS_MAX, TXN_BYTES_MAX,
@@ -103,7 +103,8 @@ pub enum Refusal {
     /// The catalog has reached its component limit.
     #[snafu(display(
         "the cluster has reached the limit of {COMPONENTS_MAX} components or \
-         {LARGE_COMPONENTS_MAX} large components: remove an alias"
+         {} GiB of large components: remove an alias",
+        LARGE_COMPONENTS_BYTES_MAX >> 30
     ))]
     TooManyComponents,
     /// The shard has reached its limit on concurrent multipart uploads.
@@ -345,7 +346,7 @@ impl fmt::Display for Resource {
             Self::TimerBytes => (TIMERS_BYTES_MAX, "bytes of timers"),
             Self::Names => (ALIASES_MAX, "aliases"),
             Self::Components => (COMPONENTS_MAX, "components"),
-            Self::LargeComponents => (LARGE_COMPONENTS_MAX, "large components"),
+            Self::LargeComponents => (LARGE_COMPONENTS_BYTES_MAX, "bytes of large components"),
             Self::Uploads => (UPLOADS_MAX, "unfinished uploads"),
             Self::CatalogBytes => (CATALOG_BYTES_MAX, "bytes of aliases and table schemas"),
         };

@@ -97,7 +97,18 @@ fn txn_cross_shard_call_commits_only_for_the_intended_component() {
         let end = CallEnd::Returned(Bytes::from_static(&[1, 0]));
         let (named, key, function) = (named.clone(), a.clone(), "f".into());
         let (fuel, writes, log, micros) = (Fuel::new(9), 2, vec![], 1);
-        let ran = FunctionRun { named, key, component, function, end, fuel, writes, log, micros };
+        let ran = FunctionRun {
+            named,
+            key,
+            component,
+            function,
+            end,
+            fuel,
+            writes,
+            log,
+            micros,
+            is_new_instance: false,
+        };
         Some(Box::new(ran))
     };
     for (named, change, is_another) in component_changes() {

@@ -7,7 +7,7 @@ use aspen_core::codec::decode;
 use aspen_core::entry::{Command, Entry, Outcome, UploadPart};
 use aspen_core::ids::{Caller, ComponentHash, Name, ShardId, Timestamp};
 use aspen_core::limits::{
-    COMPONENT_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_COMPONENTS_MAX, UPLOAD_IDLE_MS,
+    ALIAS_LARGE_BYTES_MAX, COMPONENT_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX, UPLOAD_IDLE_MS,
     UPLOAD_PART_BYTES_MAX, UPLOADS_MAX,
 };
 use aspen_core::refusal::Refusal;
@@ -162,7 +162,7 @@ fn upload_part_cannot_be_called() {
 }
 
 #[test]
-fn uploads_and_large_components_have_a_limit() {
+fn uploads_have_a_limit() {
     let mut shard = Shard::new();
     let total = LARGE_COMPONENT_BYTES_MAX as u64 + 1;
     let Command::UploadPart(first) = part(&large(0), 0) else { unreachable!() };
@@ -176,24 +176,32 @@ fn uploads_and_large_components_have_a_limit() {
     assert_eq!(more, Outcome::Refused(Refusal::TooManyUploads));
     shard.clock += UPLOAD_IDLE_MS;
     shard.run(Command::Tick);
-    for n in 0..LARGE_COMPONENTS_MAX as u8 {
-        let name = format!("name-{n}");
-        assert_changed(upload(&mut shard, &name, &large(n)));
-    }
-    let more = upload(&mut shard, "more", &large(99));
-    assert_eq!(more, Outcome::Refused(Refusal::TooManyComponents));
+    assert_eq!(shard.run(part(&large(99), 0)), stored(UPLOAD_PART_BYTES_MAX));
     shard.run(Command::AbortUpload(ComponentHash::of(&large(99))));
     assert_eq!(shard.model.resident().uploads.parts().count(), 0);
 }
 
 #[test]
-fn full_shard_drops_the_oldest_large_component_of_the_alias() {
+fn alias_drops_its_oldest_large_component() {
     let mut shard = Shard::new();
-    upload(&mut shard, "other", &large(0));
-    for n in 0..=LARGE_COMPONENTS_MAX as u8 {
-        upload(&mut shard, "edited", &large(n));
+    let kept = ALIAS_LARGE_BYTES_MAX / LARGE_COMPONENT_BYTES_MAX;
+    let mut releases = vec![];
+    for n in 0..=kept as u8 {
+        let whole = Bytes::from(vec![n; LARGE_COMPONENT_BYTES_MAX]);
+        let component = ComponentHash::of(&whole);
+        for offset in (0..whole.len()).step_by(UPLOAD_PART_BYTES_MAX) {
+            let bytes = whole.slice(offset..offset + UPLOAD_PART_BYTES_MAX);
+            let total = whole.len() as u64;
+            let offset = offset as u64;
+            shard.run(Command::UploadPart(UploadPart { component, total, offset, bytes }));
+        }
+        assert_changed(shard.run(point("edited", component)));
+        releases.push(component);
     }
-    let is_stored = |n| shard.model.has_component(&ComponentHash::of(&large(n))).unwrap();
-    assert_eq!([0, 1, 2, LARGE_COMPONENTS_MAX as u8].map(is_stored), [true, false, true, true]);
-    assert_eq!(shard.large_components(), LARGE_COMPONENTS_MAX);
+    assert!(!shard.model.has_component(&releases[0]).unwrap());
+    assert_eq!(shard.large_components(), kept);
+
+    // A rollback adds no component, so it drops none.
+    assert_changed(shard.run(point("edited", releases[1])));
+    assert_eq!(shard.large_components(), kept);
 }

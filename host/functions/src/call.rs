@@ -60,6 +60,7 @@ pub(crate) fn run(
     let memory_bytes = FREE_MEMORY_BYTES;
     let mut call = Call {
         store,
+        is_new_instance: kept.is_none(),
         kept,
         may_reuse,
         function,
@@ -117,6 +118,7 @@ struct Call<'a> {
     store: Store<CallData>,
     /// The store's instance, if it is prepared for reuse.
     kept: Option<KeptInstance>,
+    is_new_instance: bool,
     may_reuse: bool,
     function: &'a Function,
     /// The call's initial fuel: its quantum or its limit.
@@ -284,6 +286,14 @@ impl Call<'_> {
             _ => self.fuel - left,
         };
         let writes = if is_returned { writes } else { vec![] };
-        Ok(CallResult { end, fuel: Fuel::new(fuel), writes, log, cause, observed: data.observed })
+        Ok(CallResult {
+            end,
+            fuel: Fuel::new(fuel),
+            writes,
+            log,
+            cause,
+            observed: data.observed,
+            is_new_instance: self.is_new_instance,
+        })
     }
 }

@@ -79,6 +79,10 @@ pub(crate) fn examine(bytes: &[u8]) -> Result<Findings, ComponentError> {
     if let Some(function) = &counts.origins.exported_import {
         return UnsupportedSnafu { function, reason: "it is a re-exported import" }.fail();
     }
+    if let Some(function) = &counts.origins.retyped_export {
+        let reason = "it must be exported as it was lifted, without an ascribed type";
+        return UnsupportedSnafu { function, reason }.fail();
+    }
     let functions = exports(types.as_ref(), &counts.exports)?;
     let (migrations, mut functions): (Vec<_>, Vec<_>) =
         functions.into_iter().partition(|function| function.name.starts_with(MIGRATION_EXPORT));
@@ -220,6 +224,16 @@ mod tests {
             "(memory 257)",
             &["16842752 bytes of initial memory", "zig: --stack 65536"],
         );
+    }
+
+    #[test]
+    fn export_with_an_ascribed_type_is_refused() {
+        let text = r#"(component
+            (core module $m (func (export "run") (param i32)))
+            (core instance $i (instantiate $m))
+            (func $f (param "id" u32) (canon lift (core func $i "run")))
+            (export "run" (func $f) (func (param "id" u32))))"#;
+        refuses(text, &["function \"run\"", "without an ascribed type"]);
     }
 
     #[test]

@@ -94,11 +94,6 @@ impl WasmFunctions {
         self.cache.peek(hash).flatten().is_none_or(|ready| ready.class == Class::Large)
     }
 
-    /// Returns the number of calls that have run on a reused instance.
-    pub fn reused_instances(&self) -> u64 {
-        self.pools.iter().map(InstancePool::reused).sum()
-    }
-
     /// Returns the size of the compiled code that is loaded, in bytes.
     pub fn code_bytes(&self) -> u64 {
         self.cache.code_bytes() as u64

@@ -1,6 +1,7 @@
 //! Differential tests of instance reuse: every call must have the same result on a reused instance
 //! as on a new one, and each injected bug must cause a difference.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use aspen_core::function::{CallEnd, CallInput, CallResult, Functions};
@@ -71,15 +72,17 @@ impl Guest {
             INJECTED.set(bug);
             let fresh = functions(true);
             let reusing = functions(false);
+            let mut reused = 0;
             for number in 0..calls {
                 let expected = self.call(&fresh, "run", number);
-                assert!(!matches!(expected.end, CallEnd::Refused(_)), "{expected:?}");
-                if self.call(&reusing, "run", number) != expected {
+                assert!(expected.is_new_instance, "{expected:?}");
+                let result = self.call(&reusing, "run", number);
+                reused += u64::from(!result.is_new_instance);
+                if (CallResult { is_new_instance: true, ..result }) != expected {
                     return Err(number);
                 }
             }
-            assert_eq!(fresh.reused_instances(), 0);
-            Ok(reusing.reused_instances())
+            Ok(reused)
         };
         thread::scope(|scope| guest_thread().spawn_scoped(scope, compare).unwrap().join().unwrap())
     }
@@ -235,10 +238,13 @@ fn more_components_and_threads_than_slots_share_the_pool() {
     let guest = |at| Guest::with_items(&format!(r#"(data (i32.const 0) "\{at:02x}")"#), LEAK);
     let guests = Vec::from_iter((0..count).map(guest));
     let functions = functions(false);
+    let has_reused = AtomicBool::new(false);
     let work = |first: usize| {
         for at in (0..8 * count).map(|call| (first + call / 8) % count) {
             let expected = CallEnd::Returned(encode_vals(&[Val::U32(at as u32)]).unwrap());
-            assert_eq!(guests[at].call(&functions, "run", 0).end, expected);
+            let result = guests[at].call(&functions, "run", 0);
+            assert_eq!(result.end, expected);
+            has_reused.fetch_or(!result.is_new_instance, Ordering::Relaxed);
         }
     };
     thread::scope(|scope| {
@@ -246,5 +252,5 @@ fn more_components_and_threads_than_slots_share_the_pool() {
             guest_thread().spawn_scoped(scope, move || work(first)).unwrap();
         }
     });
-    assert!(functions.reused_instances() > 0);
+    assert!(has_reused.into_inner());
 }

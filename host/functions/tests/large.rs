@@ -120,7 +120,7 @@ fn core_module_has_one_instance() {
 }
 
 /// A nested component assigns a type to an export, as in the output of Python toolchains.
-fn nested(inside: &str) -> Bytes {
+fn nested(inside: &str, export: &str) -> Bytes {
     wasm(&format!(
         r#"(component
             (core module $m (func (export "run") (result i32) (i32.const 7)))
@@ -129,17 +129,20 @@ fn nested(inside: &str) -> Bytes {
             (component $c {inside}
                 (import "f" (func $f (result u32))) (export "run" (func $f)))
             (instance $n (instantiate $c (with "f" (func $f))))
-            (export "run" (func $n "run")))"#
+            (export "run" (func {export})))"#
     ))
 }
 
 #[test]
 fn nested_component_may_only_declare_types() {
     let mut shard = Shard::new();
-    assert_eq!(shard.run(&padded(&nested(""))).end, returned(&[Val::U32(7)]));
-    assert!(check(&nested("")).unwrap_err().to_string().contains("contains a nested component"));
-    refused(&nested("(core module)"), "contains a nested component");
-    refused(&nested("(component)"), "contains a nested component");
+    assert_eq!(shard.run(&padded(&nested("", "$f"))).end, returned(&[Val::U32(7)]));
+    assert!(
+        check(&nested("", "$f")).unwrap_err().to_string().contains("contains a nested component")
+    );
+    refused(&nested("(core module)", "$f"), "contains a nested component");
+    refused(&nested("(component)", "$f"), "contains a nested component");
+    refused(&nested("", r#"$n "run""#), "it must be exported as it was lifted");
     let imported = wasm(
         r#"(component
             (import "aspen:function/context@0.1.0" (instance $x

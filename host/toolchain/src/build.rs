@@ -19,7 +19,7 @@ use self::module::encode;
 use self::target::TargetDirectory;
 use self::toolchain::Toolchain;
 pub use self::toolchain::{GUEST_HEAP_BYTES, GUEST_STACK_BYTES};
-use crate::declarations::declare;
+use crate::declarations::{WIT_SECTION, declare};
 
 mod crates;
 mod engine;
@@ -64,6 +64,11 @@ pub fn build(dir: &Path, options: &BuildOptions) -> Result<BuiltComponent, Build
         if tables.exists() {
             let lines = fs::read_to_string(&tables).context(FileSnafu { path: tables })?;
             aspen_tables::component::append_schemas(&mut component, &lines);
+        }
+        let derived = path.with_file_name("derived.wit");
+        if derived.exists() {
+            let text = fs::read_to_string(&derived).context(FileSnafu { path: derived })?;
+            aspen_tables::component::append_section(&mut component, WIT_SECTION, &text);
         }
         return finish(component, &wit, path);
     }

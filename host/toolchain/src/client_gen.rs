@@ -60,7 +60,8 @@ pub struct Options {
 pub fn from_path(path: &Path, options: &Options) -> Result<String, ClientGenError> {
     let inside = path.join("wit");
     let path = if inside.is_dir() { &inside } else { path };
-    let is_project = ["Cargo.toml", "package.json"].iter().any(|name| path.join(name).exists());
+    let manifests = ["Cargo.toml", "package.json", "pyproject.toml"];
+    let is_project = manifests.iter().any(|name| path.join(name).exists());
     ensure!(!is_project, NoWitSnafu { path });
     let is_wit = path.is_dir() || path.extension().is_some_and(|extension| extension == "wit");
     if is_wit {

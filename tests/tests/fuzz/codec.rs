@@ -207,6 +207,7 @@ fn ran_cross_shard() -> CommitReply {
         writes: 0,
         log: vec!["line".into(), String::new()],
         micros: 300,
+        is_new_instance: true,
     }))
 }
 

@@ -91,7 +91,9 @@ fn compare_calls(reusing: &WasmFunctions, fresh: &WasmFunctions, bytes: &Bytes) 
             fuel_limit: None,
             quantum: None,
         };
-        assert_eq!(reusing.call(&model, &input).unwrap(), fresh.call(&model, &input).unwrap());
+        let [mut result, expected] = [reusing, fresh].map(|it| it.call(&model, &input).unwrap());
+        result.is_new_instance = expected.is_new_instance;
+        assert_eq!(result, expected);
     }
 }
 

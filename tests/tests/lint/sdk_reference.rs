@@ -56,8 +56,9 @@ fn typescript_reference_is_current() {
 
 #[test]
 fn python_reference_is_current() {
-    let modules: [(_, &[_]); 7] = [
+    let modules: [(_, &[_]); 8] = [
         ("aspen_guest", &["__init__"]),
+        ("functions", &["functions"]),
         ("store", &["store"]),
         ("tables", &["tables"]),
         ("keys", &["keys"]),
@@ -234,6 +235,10 @@ fn python(text: &str) -> Module {
         let is_definition = code.starts_with("def ") || code.starts_with("class ");
         if is_definition && indent(line) == 0 {
             class = code.starts_with("class ").then_some(name);
+        }
+        if at > 0 && lines[at - 1].trim() == "@overload" {
+            // The implementation follows, and has the documentation.
+            continue;
         }
         let head = if is_definition { declaration(&lines[at..], &[':']) } else { &lines[at..=at] };
         let doc = docstring(&lines[at + head.len()..]);

@@ -37,6 +37,7 @@ impl Functions for ScriptFunctions {
             log: vec![],
             cause: None,
             observed: Default::default(),
+            is_new_instance: false,
         })
     }
 

@@ -11,8 +11,8 @@ use crate::codec::encoded_len;
 use crate::entry::{Deployment, Source};
 use crate::ids::{ComponentHash, Name, Owner};
 use crate::limits::{
-    ALIAS_BYTES_MAX, ALIAS_HISTORY_MAX, ALIASES_MAX, COMPONENT_BYTES_MAX, COMPONENTS_MAX,
-    LARGE_COMPONENTS_MAX,
+    ALIAS_BYTES_MAX, ALIAS_HISTORY_MAX, ALIAS_LARGE_BYTES_MAX, ALIASES_MAX, COMPONENT_BYTES_MAX,
+    COMPONENTS_MAX, LARGE_COMPONENTS_BYTES_MAX,
 };
 use crate::refusal::{Refusal, Resource};
 use crate::state::Job;
@@ -100,9 +100,9 @@ pub struct Addition<'a> {
 }
 
 impl Addition<'_> {
-    /// Checks the limits and the tenant's shares. To stay within the limit on large components, it
-    /// may remove the oldest ones from the history of `alias`. Otherwise a few deployments would
-    /// exhaust that limit.
+    /// Checks the limits and the tenant's shares. To stay within the limits on large components,
+    /// it may remove the oldest ones from the history of `alias`. Otherwise the releases of a few
+    /// aliases would exhaust the cluster's capacity.
     pub fn admit(
         &self,
         view: &dyn View,
@@ -143,24 +143,36 @@ impl Addition<'_> {
             let mut held = others.clone();
             let targets = alias.iter().flat_map(Alias::targets);
             held.extend(targets.map(|target| (target.owner(), target.component)));
-            if let Err(refusal) = self.check(&held, COMPONENTS_MAX, Resource::Components) {
+            let counts = held.iter().map(|holding| (*holding, 1)).collect();
+            if let Err(refusal) = self.check(&counts, 1, COMPONENTS_MAX, Resource::Components) {
                 return Ok(Err(refusal));
             }
             if self.bytes <= COMPONENT_BYTES_MAX {
                 return Ok(Ok(()));
             }
 
-            let mut large = BTreeSet::new();
+            let mut sizes = BTreeMap::new();
             for (owner, component) in held {
-                if is_large(view, &component)? {
-                    large.insert((owner, component));
-                }
+                sizes.insert((owner, component), large_bytes(view, &component)?);
             }
-            let checked = self.check(&large, LARGE_COMPONENTS_MAX, Resource::LargeComponents);
-            if checked.is_ok() || !self.evict_oldest_large(view, alias)? {
+            let capacity = LARGE_COMPONENTS_BYTES_MAX;
+            let checked = self.check(&sizes, self.bytes, capacity, Resource::LargeComponents);
+            let fits = checked.is_ok() && self.alias_bytes(view, alias)? <= ALIAS_LARGE_BYTES_MAX;
+            if fits || !self.evict_oldest_large(view, alias)? {
                 return Ok(checked);
             }
         }
+    }
+
+    /// Returns the total size that the large components of the alias will have.
+    fn alias_bytes(&self, view: &dyn View, alias: &Option<Alias>) -> Result<usize, HostError> {
+        let mut others: BTreeSet<_> = alias.iter().flat_map(Alias::components).collect();
+        others.remove(&self.target.component);
+        let mut bytes = self.bytes;
+        for component in others {
+            bytes += large_bytes(view, &component)?;
+        }
+        Ok(bytes)
     }
 
     /// Returns the owner whose share is checked. A component that keeps the key scope of another
@@ -169,21 +181,30 @@ impl Addition<'_> {
         if self.owner.is_admin() { Owner::ADMIN } else { self.target.owner() }
     }
 
-    /// Checks that the component fits beside those that are `held`.
+    /// Checks that the component's `units` fit beside those of the components that are `held`.
     fn check(
         &self,
-        held: &BTreeSet<(Owner, ComponentHash)>,
+        held: &BTreeMap<(Owner, ComponentHash), usize>,
+        units: usize,
         capacity: usize,
         resource: Resource,
     ) -> Result<(), Refusal> {
         let payer = self.payer();
         let component = self.target.component;
-        let mut stored: BTreeSet<_> = held.iter().map(|(_, component)| *component).collect();
+        let mut stored = BTreeMap::new();
+        let mut own = units;
+        for (&(owner, component), &units) in held {
+            stored.insert(component, units);
+            if owner == payer {
+                own += units;
+            }
+        }
+
         // A stored component needs no further capacity. It still counts against the share of each
         // tenant that refers to it, because that prevents its removal.
-        let total = if stored.insert(component) { stored.len() } else { 0 };
-        let own = held.iter().filter(|(owner, _)| *owner == payer).count();
-        if held.contains(&(payer, component)) || is_within_share(payer, own + 1, total, capacity) {
+        let is_new = stored.insert(component, units).is_none();
+        let total = if is_new { stored.values().sum() } else { 0 };
+        if held.contains_key(&(payer, component)) || is_within_share(payer, own, total, capacity) {
             Ok(())
         } else if total > capacity {
             Err(Refusal::TooManyComponents)
@@ -203,8 +224,9 @@ impl Addition<'_> {
         let current = alias.current().component;
         for old in alias.history.clone() {
             if old.component != current
+                && old.component != self.target.component
                 && self.owner.may_use(old.owner())
-                && is_large(view, &old.component)?
+                && large_bytes(view, &old.component)? > 0
             {
                 alias.history.retain(|target| target.component != old.component);
                 return Ok(true);
@@ -214,7 +236,46 @@ impl Addition<'_> {
     }
 }
 
-fn is_large(view: &dyn View, component: &ComponentHash) -> Result<bool, HostError> {
-    let bytes = view.components().component_size(component)?;
-    Ok(bytes.is_some_and(|bytes| bytes > COMPONENT_BYTES_MAX))
+/// Returns the size of a large component, and 0 for any other.
+fn large_bytes(view: &dyn View, component: &ComponentHash) -> Result<usize, HostError> {
+    let bytes = view.components().component_size(component)?.unwrap_or_default();
+    Ok(if bytes > COMPONENT_BYTES_MAX { bytes } else { 0 })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{Caller, Timestamp};
+    use crate::limits::LARGE_COMPONENT_BYTES_MAX;
+
+    /// Returns how many components of the largest size fit, and the refusal of the next one.
+    fn fill(deployer: Option<Tenant>) -> (usize, Refusal) {
+        let owner = deployer.as_ref().map_or(Owner::ADMIN, |tenant| tenant.owner);
+        let name = &Name::new("app").unwrap();
+        let bytes = LARGE_COMPONENT_BYTES_MAX;
+        let mut held = BTreeMap::new();
+        loop {
+            let target = &AliasTarget {
+                component: ComponentHash::of(&held.len().to_le_bytes()),
+                time: Timestamp::default(),
+                caller: Caller::LOCAL,
+                deployer: deployer.clone().map(Box::new),
+            };
+            let addition = Addition { name, target, bytes, owner };
+            let capacity = LARGE_COMPONENTS_BYTES_MAX;
+            if let Err(refusal) = addition.check(&held, bytes, capacity, Resource::LargeComponents)
+            {
+                return (held.len(), refusal);
+            }
+            held.insert((owner, target.component), bytes);
+        }
+    }
+
+    #[test]
+    fn large_components_are_limited_by_their_total_size() {
+        assert_eq!(fill(None), (85, Refusal::TooManyComponents));
+        let tenant = Tenant { owner: Owner::new(7), read: vec![], write: vec![] };
+        let over_share = Refusal::OverShare { resource: Resource::LargeComponents };
+        assert_eq!(fill(Some(tenant)), (21, over_share));
+    }
 }

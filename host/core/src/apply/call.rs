@@ -49,7 +49,7 @@ pub fn run<S: State>(
         Err(refusal) => return Ok(refusal.into()),
     };
     let log = result.take_lines();
-    let CallResult { end, fuel, writes, .. } = result;
+    let CallResult { end, fuel, writes, is_new_instance, .. } = result;
 
     // A fault reports the call's whole limit as its fuel. If the quantum was less, only that has
     // run out, and the leader proposes the call again with a larger one.
@@ -59,7 +59,8 @@ pub fn run<S: State>(
         return Ok(Refusal::Preempted.into());
     }
     let ended = CallEndKind::of(&end);
-    let called = ended.map(|ended| CallReport { component, ended, fuel, log, timer: None });
+    let called =
+        ended.map(|ended| CallReport { component, ended, fuel, is_new_instance, log, timer: None });
     // Only a function that returns normally commits its writes.
     if !matches!(end, CallEnd::Returned(_)) {
         return Ok(Effect::Reply { outcome: Outcome::of_call(end, revision, fuel, 0), called });

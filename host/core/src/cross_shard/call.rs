@@ -112,6 +112,7 @@ impl CrossShardCall {
             fuel: result.fuel,
             writes: result.writes.len() as u32,
             micros: run.micros,
+            is_new_instance: result.is_new_instance,
         };
 
         let writes = result.writes.into_iter().chain(self.timer_write(run));

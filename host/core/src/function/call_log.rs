@@ -184,6 +184,7 @@ pub struct CallReport {
     pub component: ComponentHash,
     pub ended: CallEndKind,
     pub fuel: Fuel,
+    pub is_new_instance: bool,
     /// Log lines, limited in size.
     pub log: Vec<String>,
     /// The call and the owner of the timer, if a timer made the call.
@@ -220,7 +221,14 @@ mod tests {
     fn call(notes: &mut CallLog, index: u64, function: &str, ended: CallEndKind, lines: &[&str]) {
         let component = ComponentHash::of(b"one");
         let log: Vec<String> = lines.iter().map(|line| line.to_string()).collect();
-        let called = CallReport { component, ended, fuel: Fuel::new(10), log, timer: None };
+        let called = CallReport {
+            component,
+            ended,
+            fuel: Fuel::new(10),
+            is_new_instance: false,
+            log,
+            timer: None,
+        };
         let note = CallRecord {
             shard: ShardId::new(0),
             index: LogIndex::new(index),

@@ -71,6 +71,8 @@ pub struct CallResult {
     /// A description of the fault's cause, if known. The wording may differ between replicas.
     pub cause: Option<String>,
     pub observed: Observed,
+    /// True if no idle instance was available for reuse. This may differ between replicas.
+    pub is_new_instance: bool,
 }
 
 /// The parts of its context that a function read. A live query depends on them.
@@ -88,8 +90,15 @@ pub struct Observed {
 impl CallResult {
     /// Returns the result of a call that did not start.
     pub fn refused(refusal: Refusal) -> Self {
-        let (fuel, writes, log, cause, observed) = Default::default();
-        Self { end: CallEnd::Refused(refusal), fuel, writes, log, cause, observed }
+        Self {
+            end: CallEnd::Refused(refusal),
+            fuel: Fuel::default(),
+            writes: vec![],
+            log: vec![],
+            cause: None,
+            observed: Observed::default(),
+            is_new_instance: false,
+        }
     }
 
     /// True if the call must be repeated on the other execution path.

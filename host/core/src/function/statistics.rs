@@ -27,6 +27,9 @@ pub struct FunctionStatistics {
     pub aborted: u64,
     /// Faults by kind, each with an example and a count.
     pub faulted: Vec<(GuestFault, u64)>,
+    /// Number of calls that had to instantiate the component, which is slower than reusing an
+    /// instance.
+    pub new_instances: u64,
     /// Fuel used by calls that did not fault. Calls that fault are excluded because they are always
     /// charged the entire fuel limit.
     pub fuel: Histogram,
@@ -87,6 +90,7 @@ impl FunctionStatistics {
             returned: 0,
             aborted: 0,
             faulted: vec![],
+            new_instances: 0,
             fuel,
             micros,
             is_query: false,
@@ -104,6 +108,7 @@ impl FunctionStatistics {
         if !matches!(called.ended, CallEndKind::Faulted(_)) {
             self.fuel.count(called.fuel.get());
         }
+        self.new_instances += u64::from(called.is_new_instance);
         self.micros.count(micros);
     }
 
@@ -120,6 +125,7 @@ impl FunctionStatistics {
     pub fn add(&mut self, other: &Self) {
         self.returned += other.returned;
         self.aborted += other.aborted;
+        self.new_instances += other.new_instances;
         other.faulted.iter().for_each(|(fault, count)| self.count_fault(fault, *count));
         self.fuel.add(&other.fuel);
         self.micros.add(&other.micros);

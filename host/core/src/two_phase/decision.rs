@@ -63,6 +63,8 @@ pub struct FunctionRun {
     pub log: Vec<String>,
     /// The duration in microseconds, measured on the node that ran the function.
     pub micros: u64,
+    /// True if that node had to instantiate the component.
+    pub is_new_instance: bool,
 }
 
 impl Decision {
@@ -102,9 +104,9 @@ impl Branch {
 impl FunctionRun {
     /// Returns the call details that the outcome omits, or `None` if the call never started.
     pub fn called(&self) -> Option<CallReport> {
-        let FunctionRun { component, fuel, ref log, .. } = *self;
+        let FunctionRun { component, fuel, is_new_instance, ref log, .. } = *self;
         let ended = CallEndKind::of(&self.end)?;
-        Some(CallReport { component, ended, fuel, log: log.clone(), timer: None })
+        Some(CallReport { component, ended, fuel, is_new_instance, log: log.clone(), timer: None })
     }
 }
 

@@ -208,21 +208,6 @@ fn tenant_is_limited_to_a_quarter_of_the_catalog_until_released() {
 }
 
 #[test]
-fn large_component_evicts_its_oldest_version_when_the_share_is_full() {
-    let shard = &mut Shard::new();
-    let deploy = |shard: &mut Shard, alias, byte| {
-        let whole = Bytes::from(vec![byte; COMPONENT_BYTES_MAX + 1]);
-        (0..3).for_each(|number| drop(shard.run(part(&whole, number << 20))));
-        shard.run(point(alias, ComponentHash::of(&whole)))
-    };
-    for byte in 0..6 {
-        assert_changed(deploy(act(shard, "eve"), "app", byte));
-    }
-    assert_eq!(shard.large_components(), 4);
-    assert_eq!(deploy(shard, "other", 9), over(Resource::LargeComponents));
-}
-
-#[test]
 fn function_touches_only_the_keys_of_its_deployer() {
     let shard = &mut Shard::new();
     let patterns = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect();

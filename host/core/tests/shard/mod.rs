@@ -80,6 +80,7 @@ impl Functions for Native {
             log: vec![],
             cause: None,
             observed: Default::default(),
+            is_new_instance: false,
         })
     }
 

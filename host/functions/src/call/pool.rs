@@ -30,7 +30,6 @@ struct PoolState {
     waiting: usize,
     /// Idle instances, least recently used first.
     idle: Vec<(Arc<ReadyComponent>, IdleInstance)>,
-    reused: u64,
 }
 
 /// An instance that has been reset.
@@ -76,17 +75,11 @@ impl InstancePool {
         state.running += 1;
         let found = state.idle.iter().rposition(|(of, _)| Arc::ptr_eq(of, component));
         let idle = found.map(|at| state.idle.remove(at).1);
-        state.reused += u64::from(idle.is_some());
         let is_full = state.running + state.idle.len() > self.capacity;
         let _evicted = is_full.then(|| state.idle.remove(0));
         // Freeing an instance makes system calls, so release the lock first.
         drop(state);
         Slot { pool: self, component, idle }
-    }
-
-    /// Returns the number of calls that found an idle instance.
-    pub(crate) fn reused(&self) -> u64 {
-        self.state.lock().reused
     }
 }
 

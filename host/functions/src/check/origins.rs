@@ -1,7 +1,11 @@
 //! Tracks whether each function and instance in a component is imported or locally defined.
 //!
 //! Detects imports that are re-exported under another name, which is valid but unsupported by
-//! wasmtime. Indices are assigned in section order, as the format specifies.
+//! wasmtime. Also detects exports that may have been given another type. Such a type can differ in
+//! the letter case of its names, and results would disagree with the manifest. Indices are assigned
+//! in section order, as the format specifies.
+
+use std::collections::BTreeSet;
 
 use snafu::ResultExt;
 use wasmparser::{
@@ -17,9 +21,13 @@ use super::error::{ComponentError, InvalidSnafu};
 #[derive(Default)]
 pub(super) struct Origins {
     functions: Vec<bool>,
+    /// The indices of the functions that are lifted here.
+    lifted: BTreeSet<u32>,
     instances: Vec<bool>,
     /// An imported function that the component re-exports, either directly or indirectly.
     pub exported_import: Option<String>,
+    /// An exported function that has an ascribed type, or comes from an instance.
+    pub retyped_export: Option<String>,
 }
 
 impl Origins {
@@ -47,6 +55,7 @@ impl Origins {
     ) -> Result<(), ComponentError> {
         for function in section {
             if let CanonicalFunction::Lift { .. } = function.context(InvalidSnafu)? {
+                self.lifted.insert(self.functions.len() as u32);
                 self.functions.push(false);
             }
         }
@@ -119,6 +128,13 @@ impl Origins {
             let is_imported = self.is_imported(export.kind, export.index);
             if export.kind == ComponentExternalKind::Func && is_imported {
                 self.exported_import = Some(name.clone());
+            }
+            if export.kind == ComponentExternalKind::Func {
+                if export.ty.is_some() || !self.lifted.contains(&export.index) {
+                    self.retyped_export = Some(name.clone());
+                }
+                // The export's own index may be exported again.
+                self.lifted.insert(self.functions.len() as u32);
             }
             self.add_index(export.kind, is_imported);
             names.push(name);

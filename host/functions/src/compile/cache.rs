@@ -22,9 +22,9 @@ use crate::profile::class::Class;
 /// working set. An evicted component is reloaded from the code cache.
 pub const COMPONENTS_READY_MAX: usize = 256;
 
-/// The cache weight of a large component (a small one weighs 1). A large component's compiled code
-/// takes 50 MiB, and 8 such components fill the cache.
-const LARGE_WEIGHT: usize = 32;
+/// The compiled code of a large component counts as one component for each of these. The cache
+/// holds about ten components in Python, or many more in TypeScript.
+const CODE_BYTES_PER_SLOT: usize = 2 << 20;
 
 /// Maximum number of components queued for background compilation. If the queue is full, a
 /// component is compiled when it is first called.
@@ -221,7 +221,9 @@ impl Slot {
 
     fn weight(&self) -> usize {
         match self {
-            Slot::Done { compiled: Some(ready), .. } if ready.class == Class::Large => LARGE_WEIGHT,
+            Slot::Done { compiled: Some(ready), .. } if ready.class == Class::Large => {
+                ready.code_bytes.div_ceil(CODE_BYTES_PER_SLOT).clamp(1, COMPONENTS_READY_MAX / 8)
+            }
             _ => 1,
         }
     }

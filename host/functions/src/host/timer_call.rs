@@ -64,15 +64,24 @@ impl<'a> Reader<'a> {
         let signature = &manifest.functions[found.ok_or_else(unknown)?];
         let function = &signature.name;
         let params = &signature.params;
-        match self.token() {
-            Some(Token::Array(count)) if count == params.len() => {}
-            Some(Token::Null) if params.is_empty() => {}
-            _ => return Err(format!("{function} takes a list of {} arguments", params.len())),
+        let wrong_count = || format!("{function} takes a list of {} arguments", params.len());
+        let count = match self.token() {
+            Some(Token::Array(count)) if count <= params.len() => count,
+            Some(Token::Null) if params.is_empty() => 0,
+            _ => return Err(wrong_count()),
+        };
+        let (given, omitted) = params.split_at(count);
+        if !omitted.iter().all(|param| matches!(param.ty, Type::Option(_))) {
+            return Err(wrong_count());
         }
-        let vals = params.iter().map(|Field { name, ty }| {
-            self.val(ty).ok_or_else(|| format!("argument {name} of {function} must be a {ty}"))
-        });
-        let vals = vals.collect::<Result<Vec<_>, _>>()?;
+
+        let mut vals = vec![];
+        for Field { name, ty } in given {
+            let mismatch = || format!("argument {name} of {function} must be a {ty}");
+            vals.push(self.val(ty).ok_or_else(mismatch)?);
+        }
+        self.charge(VALUE_FUEL * omitted.len() as u64).ok_or_else(wrong_count)?;
+        vals.resize(params.len(), Val::Option(None));
         if let Some(argument) = signature.tag_name() {
             let key = signature.routing.key(function, &vals);
             if key.is_none_or(|key| tag(key.as_bytes()) != tag(name.as_bytes())) {

@@ -238,7 +238,7 @@ fn run(level: Level, fresh_instances: bool) -> BTreeMap<String, String> {
     if fresh_instances {
         assert_eq!(applied.header().digest.to_string(), DIGEST);
     }
-    let reused = shard.functions.reused_instances();
+    let reused = shard.reused.into_inner();
     assert!(if fresh_instances { reused == 0 } else { reused > 200 }, "{reused} reused instances");
     responses
 }

@@ -2,6 +2,7 @@
 //!
 //! Out of scope: guests written in Rust, which the workspace tests cover.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use aspen_core::function::{CallEnd, CallInput, CallResult, Functions, GuestFault};
@@ -67,6 +68,8 @@ pub struct Shard {
     pub model: Model,
     pub router: ShardRouter,
     pub shard: ShardId,
+    /// The number of calls that have reused an instance.
+    pub reused: AtomicU64,
 }
 
 impl Shard {
@@ -77,7 +80,7 @@ impl Shard {
     pub fn with(options: Options) -> Self {
         let functions = WasmFunctions::new(options).unwrap();
         let (router, shard) = (ShardRouter::new(1).unwrap(), ShardId::new(0));
-        Self { functions, model: Model::new(), router, shard }
+        Self { functions, model: Model::new(), router, shard, reused: AtomicU64::new(0) }
     }
 
     /// Returns one shard per optimization level.
@@ -136,7 +139,11 @@ impl Shard {
     }
 
     pub fn call(&self, component: ComponentHash, function: &str, args: &[Val]) -> CallResult {
-        self.try_call(component, function, args).unwrap()
+        let result = self.try_call(component, function, args).unwrap();
+        let has_run = !matches!(result.end, CallEnd::Refused(_));
+        self.reused.fetch_add(u64::from(has_run && !result.is_new_instance), Ordering::Relaxed);
+        // Nothing else may depend on reuse, so tests can compare whole results.
+        CallResult { is_new_instance: false, ..result }
     }
 
     /// Uploads and calls `run` without arguments.

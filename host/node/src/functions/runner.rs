@@ -176,6 +176,7 @@ impl Functions for Reporter {
             component: input.component,
             ended,
             fuel: result.fuel,
+            is_new_instance: result.is_new_instance,
             log: vec![],
             timer: None,
         });

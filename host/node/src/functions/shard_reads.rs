@@ -115,7 +115,8 @@ pub async fn resolve_local(
 pub fn report_of(call: &CrossShardCall, run: &Run) -> Option<CallReport> {
     let ended = CallEndKind::of(&run.result.end)?;
     let component = call.resolved.component;
-    Some(CallReport { component, ended, fuel: run.result.fuel, log: vec![], timer: None })
+    let CallResult { fuel, is_new_instance, .. } = run.result;
+    Some(CallReport { component, ended, fuel, is_new_instance, log: vec![], timer: None })
 }
 
 /// Returns the duration of a run, without the time that its thread waited for a core.

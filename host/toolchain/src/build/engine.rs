@@ -31,7 +31,6 @@ use wit_parser::{Resolve, WorldId, WorldItem};
 
 use super::error::{BuildError, ComponentSnafu, FileSnafu};
 use super::module::encode;
-use crate::declarations::WIT_SECTION;
 
 /// The export through which an upload runs the migration functions, and a world that has it.
 const MIGRATE: &str = "aspen-migrate";
@@ -77,15 +76,12 @@ pub(super) fn link(dir: &Path, snapshot: &Path) -> Result<Vec<u8>, BuildError> {
     let memory = read(snapshot)?;
     let exports = read(&snapshot.with_file_name("functions.json"))?;
     let derived = snapshot.with_file_name("derived.wit");
-    let wit = if derived.exists() { derived.clone() } else { dir.join("wit") };
+    let wit = if derived.exists() { derived } else { dir.join("wit") };
 
     let module = core_module(&engine, &memory, &exports, &wit);
     let module = module.map_err(|error| BuildError::Engine { message: format!("{error:#}") })?;
     let mut component = encode(&module).context(ComponentSnafu { path: snapshot })?;
     append_section(&mut component, INTERPRETER_SECTION, "");
-    if wit == derived {
-        append_section(&mut component, WIT_SECTION, &String::from_utf8_lossy(&read(&wit)?));
-    }
     Ok(component)
 }
 

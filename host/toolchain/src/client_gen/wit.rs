@@ -55,7 +55,7 @@ pub(super) fn from_component(
     manifest: &Manifest,
     name: String,
 ) -> Result<Module, ClientGenError> {
-    let (resolve, world) = match decode(bytes) {
+    let (mut resolve, world) = match decode(bytes) {
         Ok(DecodedWasm::Component(resolve, world)) => (resolve, world),
         Ok(DecodedWasm::WitPackage(..)) => {
             return WitSnafu { message: "file is a binary WIT package, not a component" }.fail();
@@ -64,12 +64,15 @@ pub(super) fn from_component(
     };
     let mut module = Module::new(&name, format!("the component\n`sha256:{}`", manifest.component))?;
     module.set_component(manifest)?;
+    // A node ignores exported interfaces, and componentize-py adds one of its own.
+    let exports = &mut resolve.worlds[world].exports;
+    exports.retain(|_, item| !matches!(item, WorldItem::Interface { .. }));
     let mut module = read(&resolve, &resolve.worlds[world], module)?;
     module.set_routing(&manifest.functions);
     Ok(module)
 }
 
-/// Reads the WIT that the Rust SDK derived for a component, which preserves the doc comments.
+/// Reads the WIT that an SDK derived for a component, which preserves the doc comments.
 /// Returns `None` unless it exists and describes exactly the functions of `plain`.
 pub(super) fn documented(bytes: &[u8], plain: &Module) -> Option<Module> {
     let mut resolve = Resolve::default();

@@ -1,16 +1,5 @@
 //! The language-independent parts of a project template.
 
-/// The WIT for a new Python function. The build adds the SDK's imports.
-pub(super) const WIT: &str = "/// A starter function that maintains named counters.
-package example:NAME;
-
-world NAME {
-    /// Adds `amount` to the named counter and returns the new value.
-    /// @tag name
-    export add: func(name: string, amount: u64) -> result<u64, string>;
-}
-";
-
 /// The files of a new function.
 pub(super) struct Template {
     /// The user-editable files, by path. `NAME` is replaced with the function's name.

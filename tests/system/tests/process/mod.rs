@@ -27,6 +27,7 @@ mod memory;
 mod metrics;
 mod operations;
 mod placement;
+mod project;
 mod python;
 mod recovery;
 mod python_sdk;

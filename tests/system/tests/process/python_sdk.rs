@@ -1,57 +1,69 @@
-//! The Python SDK, tested inside one built component by `aspen test`.
+//! The Python SDK, tested by `aspen test` and on a node.
 //!
-//! The test adds the exports and the unit tests of `languages/python/` to the project created by
-//! `aspen new`. They share one component because building and compiling it takes a minute.
+//! `languages/python` has functions with hand-written WIT, and `languages/decorated` has those that
+//! are declared in Python. The tests of each share one component, because building and compiling it
+//! takes a minute.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
-use crate::process::server::{ASPEN, require};
+use crate::process::project::{Project, repository};
+use crate::process::server::require;
 
-#[test]
-fn process_python_sdk_passes_its_tests_in_the_component() {
-    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let compiler = package.join("../../examples/bank-py/.venv");
+fn project() -> Project {
+    let compiler = repository("examples/bank-py/.venv");
     require(compiler.exists(), "componentize-py");
-    let compiler = compiler.canonicalize().unwrap();
-    let temporary = tempfile::tempdir().unwrap();
-    run(temporary.path(), ASPEN, &["new", "shop", "--lang", "python"]);
-    let project = temporary.path().join("shop");
-    std::os::unix::fs::symlink(compiler, project.join(".venv")).unwrap();
+    Project::new("python", &compiler)
+}
 
-    let languages = package.join("tests/languages");
-    let own = fs::read_dir(languages.join("python")).unwrap().map(|entry| entry.unwrap().path());
-    let sdk = package.join("../../guest-sdk");
-    let vectors = ["vectors.json", "table-vectors.json"].map(|name| sdk.join(name));
-    let shared = vectors.into_iter().chain([languages.join("tour/tour.json")]);
-    for file in own.chain(shared).filter(|path| path.is_file()) {
-        fs::copy(&file, project.join(file.file_name().unwrap())).unwrap();
-    }
-    let exports = fs::read_to_string(project.join("probes.wit")).unwrap();
-    replace(&project.join("wit/shop.wit"), "\n}\n", &format!("\n{exports}"));
-    replace(&project.join("app.py"), "import wit_world", "import probes\nimport wit_world");
-    replace(&project.join("app.py"), "class WitWorld(", "class WitWorld(probes.Probes, ");
-    run(&project, "python3", &["wheels.py"]);
-    let requirements = "--no-index\n--find-links wheels\npinned==1.0\ntzdata==1.0\n";
-    fs::write(project.join("requirements.txt"), requirements).unwrap();
-
-    let printed = run(&project, ASPEN, &["test", "--", "--verbose"]);
-    for module in ["app", "build", "differences", "harness", "tables", "vectors"] {
+/// Runs the project's tests, which must include those of these modules.
+fn run_tests(project: &Project, modules: &[&str]) {
+    let output = project.aspen(&["test", "app", "--", "--verbose"]);
+    let printed = format!("{}{}", output.text, output.errors);
+    assert!(output.is_success, "{printed}");
+    for module in modules {
         assert!(printed.contains(&format!("(test_{module}.")), "{module} did not run: {printed}");
     }
 }
 
-/// Runs a program that must succeed, and returns all of its output.
-fn run(dir: &Path, program: &str, args: &[&str]) -> String {
-    let output = Command::new(program).args(args).current_dir(dir).output().unwrap();
-    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success(), "{args:?}: {printed}");
-    printed
+#[test]
+fn process_python_sdk_passes_its_tests_in_the_component() {
+    let project = project();
+    project.add_sources("python");
+    for vectors in ["vectors.json", "table-vectors.json"] {
+        fs::copy(repository("guest-sdk").join(vectors), project.file(vectors)).unwrap();
+    }
+    project.write("tour.json", include_str!("../languages/tour/tour.json"));
+    fs::remove_file(project.file("test_app.py")).unwrap();
+    let probes = include_str!("../languages/python/probes.wit");
+    project.write("wit/app.wit", &format!("package example:app;\nworld app {{\n{probes}"));
+    project.write("wit/deps/aspen-function/aspen.wit", include_str!("../../../../wit/aspen.wit"));
+    let world = "class WitWorld(probes.Probes, wit_world.WitWorld): pass";
+    project.write("app.py", &format!("import probes\nimport wit_world\n{world}\n"));
+
+    let mut wheels = Command::new("python3");
+    assert!(wheels.arg("wheels.py").current_dir(project.file("")).status().unwrap().success());
+    let requirements = "--no-index\n--find-links wheels\npinned==1.0\ntzdata==1.0\n";
+    project.write("requirements.txt", requirements);
+    run_tests(&project, &["build", "differences", "harness", "tables", "vectors"]);
 }
 
-fn replace(file: &Path, old: &str, new: &str) {
-    let text = fs::read_to_string(file).unwrap();
-    assert!(text.contains(old), "{text}");
-    fs::write(file, text.replacen(old, new, 1)).unwrap();
+#[test]
+fn process_python_sdk_derives_the_interface_from_decorators() {
+    let project = project();
+    project.add_sources("decorated");
+    project.add_guide("functions-python.md", "python", "guide.py");
+    let template = fs::read_to_string(project.file("app.py")).unwrap();
+    project.write("app.py", &format!("{template}import guide, more\n"));
+    run_tests(&project, &["app", "decorated", "mistakes"]);
+
+    let _cluster = project.start_cluster();
+    project.succeed(&["upload", "app/app.wasm", "--name", "py", "--timeout", "5m"]);
+    assert_eq!(project.succeed(&["call", "py", "publish", "ada", "Notes", "text"]), "1");
+    project.succeed(&["call", "py", "edit", "ada", "1", r#"{summary: some("short")}"#]);
+    let latest = project.succeed(&["query", "py", "latest", "ada", "none"]);
+    assert!(latest.contains(r#"summary: some("short"), likes: 0"#), "{latest}");
+    project.check_reuse("py");
+    let client = project.succeed(&["function", "client-gen", "app/app.wasm", "--lang", "python"]);
+    assert!(client.contains("class Post") && client.contains("Adds a post"), "{client}");
 }

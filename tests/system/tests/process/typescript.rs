@@ -4,97 +4,32 @@
 //! that are declared in TypeScript. Both include the code of a guide.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use tempfile::TempDir;
-
-use crate::process::server::{ASPEN, Server, path, require};
+use crate::process::project::{Project, repository};
+use crate::process::server::require;
 
 /// The expected output of the SDK tour, which is identical for TypeScript and Python.
 const TOUR: &str = include_str!("../languages/tour/tour.json");
 
-/// A project that `aspen new` has created, beside the directory of a cluster.
-struct Project {
-    directory: TempDir,
+fn project() -> Project {
+    let tools = repository("examples/bank-js/node_modules");
+    require(tools.exists(), "rolldown");
+    Project::new("typescript", &tools)
 }
 
-/// The result of a command.
-#[derive(Debug)]
-struct Output {
-    is_success: bool,
-    text: String,
-    errors: String,
-}
-
-impl Project {
-    fn new() -> Project {
-        let tools = repository("examples/bank-js/node_modules");
-        require(tools.exists(), "rolldown");
-        let project = Project { directory: tempfile::tempdir().unwrap() };
-        project.succeed(&["new", "app", "--lang", "typescript"]);
-        std::os::unix::fs::symlink(tools.canonicalize().unwrap(), project.file("node_modules"))
-            .unwrap();
-        project
-    }
-
-    fn file(&self, name: &str) -> PathBuf {
-        self.directory.path().join("app").join(name)
-    }
-
-    fn write(&self, name: &str, text: &str) {
-        fs::create_dir_all(self.file(name).parent().unwrap()).unwrap();
-        fs::write(self.file(name), text).unwrap();
-    }
-
-    /// Copies a directory of `languages`, and writes the code of a guide to `guide.ts`.
-    fn add_sources(&self, directory: &str, guide: &str) {
-        let sources = repository("tests/system/tests/languages").join(directory);
-        for file in fs::read_dir(sources).unwrap().map(Result::unwrap) {
-            fs::copy(file.path(), self.file("").join(file.file_name())).unwrap();
-        }
-        let guide = fs::read_to_string(repository("docs/guides").join(guide)).unwrap();
-        let blocks = guide.split("```ts\n").skip(1).map(|rest| rest.split("```").next().unwrap());
-        self.write("guide.ts", &blocks.collect::<String>());
-    }
-
-    fn start_cluster(&self) -> Server {
-        let cluster = self.directory.path().join("cluster");
-        Server::start(&["dev", path(&cluster), "--nodes", "1", "--shards", "1"])
-    }
-
-    fn aspen(&self, args: &[&str]) -> Output {
-        let mut command = Command::new(ASPEN);
-        command.env("ASPEN_CONNECT", "cluster").current_dir(&self.directory);
-        let output = command.args(args).output().unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap().trim_end().to_string();
-        let is_success = output.status.success();
-        Output { is_success, text: text(output.stdout), errors: text(output.stderr) }
-    }
-
-    fn succeed(&self, args: &[&str]) -> String {
-        let output = self.aspen(args);
-        assert!(output.is_success, "{args:?}: {}\n{}", output.text, output.errors);
-        output.text
-    }
-
-    /// Checks that the build fails with this `app.ts`, and explains why.
-    fn refuse(&self, source: &str, message: &str) {
-        let imports = "import { mutation, store, t } from './aspen-guest/index.ts';";
-        self.write("app.ts", &format!("{imports}\n{source}\n"));
-        let output = self.aspen(&["build", "app"]);
-        assert!(!output.is_success && output.errors.contains(message), "{source}: {output:?}");
-    }
-}
-
-fn repository(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+/// Checks that the build fails with this `app.ts`, and explains why.
+fn refuse(project: &Project, source: &str, message: &str) {
+    let imports = "import { mutation, store, t } from './aspen-guest/index.ts';";
+    project.write("app.ts", &format!("{imports}\n{source}\n"));
+    let output = project.aspen(&["build", "app"]);
+    assert!(!output.is_success && output.errors.contains(message), "{source}: {output:?}");
 }
 
 /// Returns a project with the functions of `languages/typescript`, and their WIT.
 fn project_with_wit() -> Project {
-    let project = Project::new();
-    project.add_sources("typescript", "tables-typescript.md");
+    let project = project();
+    project.add_sources("typescript");
+    project.add_guide("tables-typescript.md", "ts", "guide.ts");
     project.write("tour.json", TOUR);
     for vectors in ["vectors.json", "table-vectors.json"] {
         fs::copy(repository("guest-sdk").join(vectors), project.file(vectors)).unwrap();
@@ -157,8 +92,9 @@ fn process_typescript_function_behaves_the_same_in_tests_and_on_a_node() {
 
 #[test]
 fn process_typescript_declarations_define_the_interface() {
-    let project = Project::new();
-    project.add_sources("declared", "functions-typescript.md");
+    let project = project();
+    project.add_sources("declared");
+    project.add_guide("functions-typescript.md", "ts", "guide.ts");
     let template = fs::read_to_string(project.file("app.ts")).unwrap();
     let exports = "export * from './guide.ts';\nexport * from './more.ts';\n";
     project.write("app.ts", &format!("{template}{exports}"));
@@ -175,6 +111,7 @@ fn process_typescript_declarations_define_the_interface() {
     assert!(latest.contains(r#"title: "Notes", body: "text", summary: some("short")"#), "{latest}");
     let client = project.succeed(&["function", "client-gen", "app/app.wasm", "--lang", "python"]);
     assert!(client.contains("class Post") && client.contains("Adds a post"), "{client}");
+    project.check_reuse("ts");
 
     project.succeed(&["put", "t", "x"]);
     let fault = project.aspen(&["call", "ts", "add", "t", "5"]).errors;
@@ -183,7 +120,7 @@ fn process_typescript_declarations_define_the_interface() {
 
 #[test]
 fn process_typescript_build_explains_mistakes() {
-    let project = Project::new();
+    let project = project();
     for (source, message) in [
         ("Buffer.from('a');", "Cannot find name 'Buffer'"),
         ("(async () => store.put('k', ''))();", "no-floating-promises"),
@@ -202,7 +139,7 @@ fn process_typescript_build_explains_mistakes() {
             "its @tag must be",
         ),
     ] {
-        project.refuse(source, message);
+        refuse(&project, source, message);
     }
 
     let wit = "package example:app;
@@ -222,6 +159,6 @@ fn process_typescript_build_explains_mistakes() {
         (quote("", "5"), "'number' is not assignable"),
         ("export const other = 1;".into(), "Property 'quote' does not exist"),
     ] {
-        project.refuse(&source, message);
+        refuse(&project, &source, message);
     }
 }

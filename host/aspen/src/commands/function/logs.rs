@@ -128,8 +128,8 @@ pub async fn statistics(client: &Client, options: &Stats) -> Result<(), Failure>
         return lines.try_for_each(|line| print_json(&line));
     }
     let mut table = Table::new(
-        "alias, sha256, function, kind, >calls, >aborted, >faulted, >fuel p50, >p99, \
-         >run us p50, >p99, >queue us p50, >p99",
+        "alias, sha256, function, kind, >calls, >aborted, >faulted, >new instances, \
+         >fuel p50, >p99, >run us p50, >p99, >queue us p50, >p99",
     );
     let faults: Vec<_> = wanted.flat_map(|one| add_row(&mut table, one, names_of(one))).collect();
     print_line(&table.to_string())?;
@@ -152,6 +152,7 @@ fn add_row(table: &mut Table, of: &FunctionStatistics, names: &[Name]) -> Vec<St
         &of.calls(),
         &of.aborted,
         &faulted,
+        &of.new_instances,
         &fuel.quantile(500),
         &fuel.quantile(990),
         &micros.quantile(500),
@@ -189,6 +190,7 @@ fn statistics_json(of: &FunctionStatistics, names: &[Name]) -> Json {
         "names": names, "component": of.component.to_string(),
         "function": of.function, "calls": of.calls(), "returned": of.returned,
         "aborted": of.aborted, "faulted": faulted.collect::<Vec<_>>(),
+        "new_instances": of.new_instances,
         "fuel": histogram_json(&of.fuel), "micros": histogram_json(&of.micros),
         "kind": of.kind(), "queue_micros": histogram_json(&of.queue_micros),
         "escalations": of.contention.escalations, "retries": of.contention.retries,

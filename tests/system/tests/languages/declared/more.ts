@@ -105,7 +105,7 @@ export const memory = mutation({
 });
 
 export const cabiRealloc = mutation({
-  args: { count: t.u64 },
+  args: { count: t.u64, omitted: t.option(t.bool) },
   tag: '"t"',
   handler: ({ count }) => store.putU64('{t}', count),
 });

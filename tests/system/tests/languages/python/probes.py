@@ -58,6 +58,9 @@ class Probes:
     def return_order(self, code: str) -> Any:
         return run(code)
 
+    def return_point(self, code: str) -> Any:
+        return run(code)
+
     def same_u32(self, n: int) -> int:
         return n
 

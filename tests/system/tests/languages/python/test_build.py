@@ -1,4 +1,4 @@
-"""The component has the packages of requirements.txt and no others."""
+"""The build bundles only the packages of requirements.txt, and checks code against its WIT."""
 
 import tempfile
 import unittest
@@ -7,7 +7,8 @@ from unittest import mock
 
 import pinned
 from aspen_guest import build
-from aspen_guest.testing import Harness
+from aspen_guest._wit import check_method
+from aspen_guest.testing import Harness, _function
 
 
 class BuildTest(unittest.TestCase):
@@ -17,6 +18,20 @@ class BuildTest(unittest.TestCase):
 
     def test_component_excludes_system_packages(self) -> None:
         self.assertEqual(Harness().call("evaluate", "SEES_PIP"), "False")
+
+    def test_method_must_agree_with_the_wit(self) -> None:
+        def renamed(name: str | None, _step: float, extra: int = 0) -> None: ...
+        def short(tag: str) -> None: ...
+        def swapped(step: int, tag: str) -> None: ...
+        def mistyped(tag: str, step: str) -> None: ...
+
+        check_method(_function("tour"), renamed)
+        for method, message in [
+            (short, r"declares tour\(tag, step\), but the method takes \(tag: str\)"),
+            (swapped, "has step in place of tag"),
+            (mistyped, "parameter step of tour has another type"),
+        ]:
+            self.assertRaisesRegex(TypeError, message, check_method, _function("tour"), method)
 
     def test_packages_follow_changes_of_the_requirements(self) -> None:
         root = Path(self.enterContext(tempfile.TemporaryDirectory()))

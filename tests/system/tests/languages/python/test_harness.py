@@ -77,6 +77,11 @@ class HarnessTest(unittest.TestCase):
         self.assertRaisesRegex(TypeError, "takes 2 arguments", Harness().call, "echo", ORDER)
         self.assertRaisesRegex(ValueError, "the exports are", Harness().call, "absent")
 
+    def test_row_is_returned_as_a_record_with_the_same_fields(self) -> None:
+        self.assertEqual(Harness().call("return_point", "rows.Place(0.5, 7)"), Point(7, 0.5))
+        with self.assertRaisesRegex(Fault, "must be Point, not Fare"):
+            Harness().call("return_point", "rows.Fare(1, 2)")
+
     def test_sdk_refuses_arguments_of_other_types(self) -> None:
         shard = Harness()
         for code in [
@@ -125,7 +130,7 @@ class HarnessTest(unittest.TestCase):
         self.assertTrue(repr(order).startswith(shard.log[0]))
         shard.call("evaluate", "timers.cancel('t')")
         self.assertIsNone(shard.timer_due("t"))
-        with self.assertRaisesRegex(Fault, "argument n of same-u32 must be a u32"):
+        with self.assertRaisesRegex(Fault, "argument n of same_u32 is -1"):
             shard.call("evaluate", "timers.set('t', 0, 'same_u32', -1)")
 
     def test_repeating_timer_and_ttl_follow_the_time(self) -> None:

@@ -45,7 +45,14 @@ fn report(cost: Duration, is_runaway: bool) -> CallReport {
         CallEndKind::Returned
     };
     let fuel = Fuel::new(cost.as_nanos() as u64);
-    CallReport { component: ComponentHash::of(b""), ended, fuel, log: vec![], timer: None }
+    CallReport {
+        component: ComponentHash::of(b""),
+        ended,
+        fuel,
+        is_new_instance: false,
+        log: vec![],
+        timer: None,
+    }
 }
 
 fn simulate<const N: usize>(commit_ms: u64, clients: [Client; N]) -> [Served; N] {

@@ -1,0 +1,133 @@
+"""Derives WIT types from type hints.
+
+Guarantees that a hint has the same meaning as in a table (`_columns`), so a row is a valid result.
+"""
+
+import re
+from dataclasses import fields, is_dataclass, replace
+from enum import EnumType, Flag
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
+
+from componentize_py_types import Err, Ok
+
+from ._columns import Width, case_name, is_unit_case, kebab_case
+from ._scalars import class_of, kind_of
+from ._types import UNIT, Type
+
+_SCALARS = {bool: "Bool", int: "S64", float: "F64", str: "String", bytes: "Bytes"}
+
+_SUPPORTED = (
+    "use bool, int, float, str, bytes, Decimal, datetime, UUID, an Enum, a Literal, a dataclass, "
+    "or a list[T], tuple[A, B], dict[K, V] or union of those"
+)
+
+
+def type_of(hint: Any, outer: tuple[Any, ...] = ()) -> Type:
+    """Returns the type of an annotation, or raises `TypeError`. `outer` has the enclosing ones."""
+    if hint in outer:
+        raise TypeError("a type cannot be recursive")
+    origin, args = get_origin(hint), get_args(hint)
+    if origin is Annotated:
+        widths = [it for it in args if isinstance(it, Width)]
+        if widths:
+            return Type(widths[-1].upper(), args[0])
+        return type_of(args[0], outer)
+    if kind := kind_of(hint):
+        return Type(kind, class_of(kind))
+    if origin is Union or origin is UnionType:
+        return _union(args, outer)
+    if origin is Literal and all(type(it) is str for it in args):
+        return _with_cases("Enum", str, list(args), list(args))
+    if origin is list and args or origin is tuple and ... in args:
+        return Type("List", origin, [type_of(args[0], outer)])
+    if origin is tuple and args:
+        return Type("Tuple", tuple, [type_of(it, outer) for it in args])
+    if origin is dict and args:
+        return Type("List", dict, [Type("Tuple", tuple, [type_of(it, outer) for it in args])])
+    if isinstance(hint, EnumType):
+        members: list[Any] = list(hint)
+        kind = "Flags" if issubclass(hint, Flag) else "Enum"
+        named = _with_cases(kind, hint, members, list(map(case_name, members)))
+        return replace(named, name=kebab_case(hint.__name__))
+    if isinstance(origin or hint, type) and is_dataclass(origin or hint):
+        return _record(hint, outer)
+    # A `NewType`, or an alias from a `type` statement.
+    if aliased := getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None):
+        ty = type_of(aliased, (*outer, hint))
+        return replace(ty, name=ty.name or kebab_case(hint.__name__))
+    if hint in _SCALARS:
+        return Type(_SCALARS[hint], hint)
+    raise TypeError(f"{hint!r} cannot be passed to or from a function: {_SUPPORTED}")
+
+
+def result_of(hint: Any, outer: tuple[Any, ...] = ()) -> Type:
+    """Like `type_of`, for a place where `None` means that there is no value."""
+    return UNIT if hint in (None, NoneType) else type_of(hint, outer)
+
+
+def option_of(ty: Type) -> Type:
+    return ty if ty.kind == "Option" else Type("Option", parts=[ty])
+
+
+def _record(hint: Any, outer: tuple[Any, ...]) -> Type:
+    cls = get_origin(hint) or hint
+    if not fields(cls):
+        raise TypeError(f"{cls.__name__} has no fields")
+    hints = get_type_hints(cls, include_extras=True)
+    variables = dict(zip(getattr(cls, "__parameters__", ()), get_args(hint)))
+    # `Page[Post]` is named `page-post`.
+    words = [cls, *(it for it in variables.values() if isinstance(it, type))]
+    ty = Type("Record", cls, name="-".join(kebab_case(it.__name__) for it in words))
+    for field in fields(cls):
+        try:
+            if not field.init:
+                raise TypeError("a field cannot have init=False")
+            ty.parts.append(type_of(_substitute(hints[field.name], variables), (*outer, hint)))
+        except TypeError as error:
+            raise TypeError(f"{cls.__name__}.{field.name}: {error}") from None
+        ty.members.append(field.name)
+        ty.names.append(kebab_case(field.name))
+    return ty
+
+
+def _substitute(hint: Any, variables: dict[Any, Any]) -> Any:
+    """Replaces the type variables in the annotation of a generic class's field."""
+    if isinstance(hint, TypeVar):
+        return variables.get(hint, hint)
+    if get_origin(hint) and (used := getattr(hint, "__parameters__", ())):
+        return hint[tuple(variables.get(it, it) for it in used)]
+    return hint
+
+
+def _union(hints: tuple[Any, ...], outer: tuple[Any, ...]) -> Type:
+    cases = [it for it in hints if it is not NoneType]
+    ty = type_of(cases[0], outer) if len(cases) == 1 else _variant(cases, outer)
+    return option_of(ty) if NoneType in hints else ty
+
+
+def _variant(hints: list[Any], outer: tuple[Any, ...]) -> Type:
+    classes = [get_origin(hint) or hint for hint in hints]
+    if not all(map(is_dataclass, classes)):
+        raise TypeError("each case of a union must be a dataclass")
+    if set(classes) == {Ok, Err}:
+        payloads = [get_args(hints[classes.index(case)])[0] for case in (Ok, Err)]
+        parts = [result_of(payload, outer) for payload in payloads]
+        return Type("Result", None, parts, [Ok, Err], ["ok", "err"])
+
+    names = list(map(case_name, classes))
+    if all(map(is_unit_case, classes)):
+        return _with_cases("Enum", tuple(classes), [cls() for cls in classes], names)
+    ty = _with_cases("Variant", None, classes, names)
+    for hint, cls in zip(hints, classes):
+        # The payload is nothing, the only field `value`, or a record of the fields.
+        payload = UNIT if is_unit_case(cls) else _record(hint, outer)
+        ty.parts.append(payload.parts[0] if payload.members == ["value"] else payload)
+    return ty
+
+
+def _with_cases(kind: str, cls: Any, members: list[Any], stored: list[str]) -> Type:
+    """A case keeps its stored name if WIT allows that, which includes `USD`."""
+    word = "(?:[a-z][a-z0-9]*|[A-Z][A-Z0-9]*)"
+    names = [it if re.fullmatch(f"{word}(-{word})*", it) else kebab_case(it) for it in stored]
+    return Type(kind, cls, members=members, names=[name.replace(" ", "-") for name in names])

@@ -1,0 +1,159 @@
+"""Functions for test_decorated.py. guide.py holds the code of functions-python.md."""
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from decimal import Decimal
+from enum import Enum, Flag, auto
+from typing import Generic, Literal, TypeVar
+from uuid import UUID
+
+from aspen_guest import F32, S8, U8, U32, U64, Err, Table, context, mutation, query, store, timers
+from aspen_guest.tables import _migrate
+from componentize_py_types import Ok
+
+T = TypeVar("T")
+
+
+class Color(Enum):
+    GREEN = auto()
+    LIGHT_RED = auto()
+
+
+@dataclass
+class Line:
+    shop: str
+    id: U64
+    item: str
+    color: Color
+    price: Decimal
+    note: str | None
+    units: U32
+    sold_at: datetime
+    paid: bool
+    labels: list[str]
+
+
+lines = Table(Line, tag="shop", key="id")
+
+
+@dataclass
+class Page(Generic[T]):
+    items: list[T]
+    cursor: bytes | None
+
+
+@mutation(tag="shop")
+def fill(shop: str, count: U32) -> None:
+    now, price = context.now(), Decimal("2.50")
+    for _ in range(count):
+        id = lines.next_id(shop)
+        lines.insert(Line(shop, id, "tea", Color.LIGHT_RED, price, None, 1, now, True, ["a", "b"]))
+
+
+@query(tag="shop")
+def page(shop: str, *, limit: U32 = 2, spoiled: U32 | None = None) -> Page[Line]:
+    rows, cursor = lines.scan(shop).page(limit)
+    if spoiled is not None:
+        rows[spoiled].labels[1] = 7  # type: ignore[call-overload]
+    return Page(rows, cursor)
+
+
+class Rights(Flag):
+    READ = 4
+    GRANT_ALL = 1
+
+
+@dataclass(frozen=True)
+class Cash:
+    pass
+
+
+@dataclass(frozen=True)
+class Credit:
+    pass
+
+
+@dataclass
+class Tag:
+    value: U64
+
+
+@dataclass
+class GiftCard:
+    type: F32
+
+
+@dataclass
+class List:
+    """The bindings use this name for a type of their own."""
+
+    from_: str
+    unitPrice: S8 = field(kw_only=True)
+
+
+@dataclass
+class Everything:
+    flag: bool
+    wide: tuple[U64, int, float]
+    text: str
+    blob: bytes
+    octets: list[U8]
+    exact: tuple[Decimal, datetime | None, UUID]
+    scores: dict[str, Color | None]
+    lists: tuple[List, ...]
+    currency: Literal["USD", "in_kind"]
+    rights: Rights
+    terms: Cash | Credit
+    payments: list[Cash | Tag | GiftCard | None]
+    outcome: Ok[None] | Err[Color]
+
+
+@query(tag='"same"', error=list[Cash | Tag])
+def same(value: Everything, refuse: bool = False) -> Everything:
+    if refuse:
+        raise Err([Tag(7), Cash()])
+    return value
+
+
+@query
+def wrong(code: str) -> list[Literal["a"] | None]:
+    return eval(code)  # type: ignore[no-any-return]
+
+
+@mutation(tag='"t"')
+def later(value: Everything) -> None:
+    timers.set("{t}", 1, import_, value)
+
+
+@mutation(tag='"t"')
+def import_(value: Everything, count: U32 = 3) -> None:
+    store.put("{t}", repr((value, count)))
+
+
+@dataclass
+class TicketV1:
+    title: str
+    assignee: str | None
+    votes: U32
+
+
+@dataclass
+class Ticket:
+    title: str
+    owner: str | None = None
+    votes: U32 = 0
+    is_open: bool = True
+
+
+def to_ticket(old: TicketV1) -> Ticket:
+    """The title of the old row is the code of the migration."""
+    return eval(old.title)  # type: ignore[no-any-return]
+
+
+# The migration must not prevent the reuse of instances.
+Table(Ticket, tag="title", version=2, migrate=to_ticket, renamed_from={"owner": "assignee"})
+
+
+@query
+def migrate_ticket(request: bytes) -> None:
+    _migrate(request)
