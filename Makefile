@@ -31,7 +31,7 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .PHONY: help demo test sim test-system setup test-all engine golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
   bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
-  bench-analytics test-arm system-build system-tools guest-toolchain
+  bench-analytics bench-languages test-arm system-build system-tools guest-toolchain
 
 help:
 	@sed -n 's/^## \{0,1\}//p' Makefile
@@ -137,6 +137,11 @@ dependencies:
 ##                ARGS="put failover" selects benchmarks, and ARGS=--help lists them
 bench: guest-toolchain
 	python3 benches/suite run $(if $(BASE),--base $(BASE)) $(ARGS)
+
+##   bench-languages  measure calls in Rust, TypeScript and Python; BASE=REVISION compares
+bench-languages: guest-toolchain
+	cargo build --release --locked --workspace --bin aspen --lib
+	python3 benches/suite languages $(if $(BASE),--base $(BASE)) $(ARGS)
 
 ##   bench-tpcc   compare with PostgreSQL on examples/tpcc, and write docs/tpcc.md
 ##   bench-transfers  the same for cross-shard transfers, and docs/transfers.md

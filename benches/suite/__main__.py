@@ -14,6 +14,7 @@ from pathlib import Path
 
 import analytics
 import growth
+import languages
 import pages
 import peers
 import revisions
@@ -102,6 +103,15 @@ def parse():
         help=f"a workload ({', '.join(revisions.WORKLOADS)}; all by default), tpcc, or a scenario "
         f"({', '.join(revisions.SCENARIOS)})")
     command(
+        "languages", "measure the CPU time of calls in Rust, TypeScript and Python",
+        data, rounds[0],
+        ("--seconds", positive(float), 1, "duration of a measurement"),
+        ("--aspen", path, ROOT / "target/release/aspen", "the server, beside its libraries"),
+        ("--base", str, None, "the Git revision to compare with"),
+        ("--base-aspen", path, None, "the server of that revision [default: build it]"),
+    ).add_argument(
+        "guests", nargs="*", metavar="GUEST", help=f"{', '.join(languages.GUESTS)}; all by default")
+    command(
         "scale", "measure three nodes that have more data than memory", *common,
         ("--keys", positive(int), 20_000_000, "number of keys"),
         ("--memory", positive(int), 2048, "each node's memory in MiB, including the page cache"),
@@ -179,7 +189,8 @@ def write(path, text):
 
 def main():
     options = parse()
-    if action := {"run": revisions.compare, "train": train.train}.get(options.command):
+    actions = {"run": revisions.compare, "languages": languages.compare, "train": train.train}
+    if action := actions.get(options.command):
         with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:
             action(options, Path(directory))
         return

@@ -1,0 +1,4 @@
+import { lines, move } from './tables.ts';
+
+export const transfer = move;
+export const page = (shop: string, limit: number) => lines.scan(shop).page(limit).rows;
