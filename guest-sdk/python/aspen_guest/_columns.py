@@ -98,6 +98,13 @@ class RowType(Generic[T]):
         stem = attribute.removesuffix("_")
         return stem if iskeyword(stem) else attribute
 
+    def fills_none(self, attribute: str) -> bool:
+        """Returns true if a field's default is the right replacement for an old `None`."""
+        at = self._attributes.index(attribute)
+        schema = self.columns[at].schema
+        is_option = isinstance(schema, dict) and "option" in schema
+        return not is_option or fields(self._cls)[at].default is None  # type: ignore[arg-type]
+
     def defaulted_fields_in(
         self, previous: "RowType[Any]", renamed_from: Mapping[str, str]
     ) -> dict[str, str]:

@@ -68,6 +68,8 @@ class World:
         assert function.error is not None, "a declared function has an error type"
         name, place = function.wit_name, function.name
         names = list(map(kebab_case, function.params))
+        if "self" in names or len(set(names)) < len(names):
+            raise TypeError(f"the parameters of {place} need distinct names other than self")
         params = self._fields(names, list(function.params.values()), name, place)
         result = self._reference(function.result, f"{name}-result", place)
         error = self._reference(function.error, f"{name}-error", place)
@@ -139,7 +141,8 @@ def _identifier(name: str, place: str) -> str:
     if not re.fullmatch(r"[a-zA-Z][a-zA-Z0-9]*(-[a-zA-Z0-9]+)*", name):
         raise TypeError(
             f"{place}: {name!r} cannot be part of an exported function: a name must start with a "
-            "letter, and have only ASCII letters, digits, and single separators between words"
+            "letter, and have only ASCII letters, digits, and single separators between words; "
+            "for other text, use str"
         )
     return f"%{name}" if name in _KEYWORDS else name
 

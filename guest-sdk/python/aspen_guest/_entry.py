@@ -13,6 +13,7 @@ import sys
 import warnings
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import zip_longest
 from typing import Any
 
 import wit_world
@@ -72,11 +73,15 @@ def _export(function: Function, bound: Function, code: Callable[..., Any]) -> Ca
     lifts = [conversion(source, target, is_result=False) for source, target in pairs]
     has_lifts = any(lift is not unchanged for lift in lifts)
     lower_result = _lowering(function.result, bound.result, f"result of {function.name}")
-    lower_error = None
+    lower_error: Any = None
     table_error: Any = ()
+    own_errors: tuple[type[Exception], ...] = ()
     if function.error and bound.error:
         lower_error = _lowering(function.error, bound.error, f"error of {function.name}")
         table_error = tables.TableError if function.error.kind == "String" else ()
+        # An error whose class is an exception may be raised without `Err`.
+        classes = [it for it in (function.error.cls, *function.error.members) if type(it) is type]
+        own_errors = tuple(it for it in classes if issubclass(it, Exception))
 
     def call(*args: Any) -> Any:
         _sandbox.begin_call()
@@ -90,6 +95,8 @@ def _export(function: Function, bound: Function, code: Callable[..., Any]) -> Ca
                     raise
                 # componentize-py does not recognize a subclass.
                 refusal = Err(lower_error(error.value))
+            except own_errors as error:
+                refusal = Err(lower_error(error))
             except table_error as error:
                 refusal = Err(str(error))
             else:
@@ -185,8 +192,12 @@ def _declared_exports() -> dict[str, Callable[..., Any]]:
     functions = declared_functions()
     world = World(functions)
     with open(_PROJECT + "build/derived.wit", encoding="utf-8") as file:
-        if not file.read().endswith("{\n" + world.body + "}\n"):
-            raise TypeError("a declaration depends on the Python version, the platform or the time")
+        # The first three lines name the package and the world.
+        derived = file.read().splitlines()[3:-1]
+    for first, second in zip_longest(derived, world.body.splitlines()):
+        if first != second:
+            problem = "a declaration must not depend on the Python version or the platform"
+            raise TypeError(f"{problem}: it is {first!r} here, but {second!r} in the component")
 
     wrapped = {}
     for function in functions:

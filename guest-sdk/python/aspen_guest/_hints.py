@@ -1,13 +1,14 @@
 """Derives WIT types from type hints.
 
-Guarantees that a hint has the same meaning as in a table (`_columns`), so a row is a valid result.
+A hint has the same meaning as in a table (`_columns`), so a function can return a row.
 """
 
 import re
-from dataclasses import fields, is_dataclass, replace
+from dataclasses import InitVar, fields, is_dataclass, replace
 from enum import EnumType, Flag
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, TypeVar, Union
+from typing import get_args, get_origin, get_type_hints
 
 from componentize_py_types import Err, Ok
 
@@ -37,19 +38,20 @@ def type_of(hint: Any, outer: tuple[Any, ...] = ()) -> Type:
         return Type(kind, class_of(kind))
     if origin is Union or origin is UnionType:
         return _union(args, outer)
-    if origin is Literal and all(type(it) is str for it in args):
-        return _with_cases("Enum", str, list(args), list(args))
+    if origin is Literal:
+        return _union((hint,), outer)
+    if origin is Final:
+        return type_of(args[0], outer)
     if origin is list and args or origin is tuple and ... in args:
         return Type("List", origin, [type_of(args[0], outer)])
     if origin is tuple and args:
         return Type("Tuple", tuple, [type_of(it, outer) for it in args])
     if origin is dict and args:
+        if (get_origin(args[0]) or args[0]).__hash__ is None:
+            raise TypeError(f"the keys of {hint!r} are not hashable; use frozen=True or a tuple")
         return Type("List", dict, [Type("Tuple", tuple, [type_of(it, outer) for it in args])])
     if isinstance(hint, EnumType):
-        members: list[Any] = list(hint)
-        kind = "Flags" if issubclass(hint, Flag) else "Enum"
-        named = _with_cases(kind, hint, members, list(map(case_name, members)))
-        return replace(named, name=kebab_case(hint.__name__))
+        return _enum(hint)
     if isinstance(origin or hint, type) and is_dataclass(origin or hint):
         return _record(hint, outer)
     # A `NewType`, or an alias from a `type` statement.
@@ -70,11 +72,25 @@ def option_of(ty: Type) -> Type:
     return ty if ty.kind == "Option" else Type("Option", parts=[ty])
 
 
+def _enum(cls: Any) -> Type:
+    members = list(cls)
+    kind = "Flags" if issubclass(cls, Flag) else "Enum"
+    ty = _with_cases(kind, cls, members, list(map(case_name, members)))
+    return replace(ty, name=kebab_case(cls.__name__))
+
+
 def _record(hint: Any, outer: tuple[Any, ...]) -> Type:
     cls = get_origin(hint) or hint
     if not fields(cls):
         raise TypeError(f"{cls.__name__} has no fields")
-    hints = get_type_hints(cls, include_extras=True)
+    try:
+        hints = get_type_hints(cls, include_extras=True)
+    except NameError as error:
+        raise TypeError(f"an annotation of {cls.__name__}: {error}") from None
+    for name, annotation in hints.items():
+        if isinstance(annotation, InitVar) and not hasattr(cls, name):
+            raise TypeError(f"{cls.__name__}.{name}: an InitVar needs a default")
+
     variables = dict(zip(getattr(cls, "__parameters__", ()), get_args(hint)))
     # `Page[Post]` is named `page-post`.
     words = [cls, *(it for it in variables.values() if isinstance(it, type))]
@@ -101,9 +117,21 @@ def _substitute(hint: Any, variables: dict[Any, Any]) -> Any:
 
 
 def _union(hints: tuple[Any, ...], outer: tuple[Any, ...]) -> Type:
+    """Sorts the cases, because `typing` may substitute an equal union that has another order."""
     cases = [it for it in hints if it is not NoneType]
-    ty = type_of(cases[0], outer) if len(cases) == 1 else _variant(cases, outer)
-    return option_of(ty) if NoneType in hints else ty
+    is_optional = NoneType in hints
+    if all(get_origin(it) is Literal for it in cases):
+        values = {value for it in cases for value in get_args(it)}
+        is_optional = is_optional or None in values
+        values.discard(None)
+        if not all(type(value) is str for value in values):
+            raise TypeError("a Literal may have only strings; use an Enum for other values")
+        ty = _with_cases("Enum", str, sorted(values), sorted(values))
+    elif len(cases) == 1:
+        ty = type_of(cases[0], outer)
+    else:
+        ty = _variant(sorted(cases, key=repr), outer)
+    return option_of(ty) if is_optional else ty
 
 
 def _variant(hints: list[Any], outer: tuple[Any, ...]) -> Type:

@@ -10,10 +10,11 @@ at a time, so the interpreted work does not grow with its length.
 
 from collections import namedtuple
 from collections.abc import Callable
-from decimal import Context
+from datetime import UTC, datetime
+from decimal import Context, Decimal
 from functools import partial, reduce
 from itertools import chain, islice, repeat
-from operator import attrgetter, floordiv, sub
+from operator import attrgetter, floordiv, methodcaller, sub
 from typing import Any
 
 from ._arguments import to_int, wrong_type
@@ -23,6 +24,8 @@ from ._types import INTEGERS, Type
 Conversion = Callable[[list[Any]], list[Any]]
 
 _F32_OVERFLOW = 2.0**128 - 2.0**103  # The smallest value that rounds to infinity.
+_EARLIEST = datetime.min.replace(tzinfo=UTC)
+_LATEST = datetime.max.replace(tzinfo=UTC)
 
 # componentize-py reads a record's attributes, whatever its class.
 _CARRIERS = {kind: namedtuple(kind, field) for kind, field in FIELDS.items()}
@@ -107,13 +110,17 @@ def _check_scalars(ty: Type, values: list[Any], path: str) -> None:
     elif kind == "Enum" and ty.cls is str:
         for value in set(values).difference(ty.members):
             raise ValueError(f"{path} is {value!r}; the cases are {ty.members}")
-    elif kind == "Timestamp" and None in map(attrgetter("tzinfo"), values):
-        raise ValueError(f"{path} needs a time zone, such as UTC")
-    elif kind == "Decimal" and not _is_valid_decimal(reduce(_EXACT.add, values)):
-        # A sum has as many decimal places as its longest term.
+    elif kind == "Flags":
         for value in values:
-            if not _is_valid_decimal(value):
-                raise ValueError(f"{path} is {value}; round it to at most 28 decimal places")
+            if ty.with_flags(ty.flags_of(value)) != value:
+                raise ValueError(f"{path} is {value!r}; each bit needs a member of its own")
+    elif kind == "Timestamp":
+        if None in map(attrgetter("tzinfo"), values):
+            raise ValueError(f"{path} needs a time zone, such as UTC")
+        if min(values) < _EARLIEST or max(values) > _LATEST:
+            raise OverflowError(f"{path} is outside the years 1 to 9999 in UTC")
+    elif kind == "Decimal":
+        _check_decimals(values, path)
     elif kind == "F32" or kind == "F64" and int in map(type, values):
         for value in values:
             if kind == "F32" and _F32_OVERFLOW <= abs(float(value)) < float("inf"):
@@ -122,8 +129,23 @@ def _check_scalars(ty: Type, values: list[Any], path: str) -> None:
                 raise OverflowError(f"{path} is {value}, which a float cannot hold exactly")
 
 
-def _is_valid_decimal(value: Any) -> bool:
-    return bool(value.is_finite() and value.as_tuple().exponent >= -28)
+def _check_decimals(values: list[Decimal], path: str) -> None:
+    # The sum of the magnitudes has at least as many digits and decimal places as each term.
+    if _decimal_fits(reduce(_EXACT.add, map(Decimal.copy_abs, values))):
+        return
+    for value in values:
+        if not value.is_finite():
+            raise ValueError(f"{path} is {value}; a decimal must be finite")
+        if not _decimal_fits(value.copy_abs()):
+            raise ValueError(f"{path} is {value}; round it to at most 28 digits and decimal places")
+
+
+def _decimal_fits(magnitude: Any) -> bool:
+    """The host stores a coefficient of 96 bits, and up to 28 decimal places."""
+    if not magnitude.is_finite():
+        return False
+    places = max(0, -magnitude.as_tuple().exponent)
+    return bool(places <= 28 and magnitude.scaleb(places, _EXACT) < 1 << 96)
 
 
 def _check_items(ty: Type, lists: list[Any], path: str) -> None:
@@ -156,7 +178,7 @@ def _fit(ty: Type, values: list[Any]) -> bool:
 
 
 def _all_items(ty: Type, lists: list[Any]) -> list[Any]:
-    return list(chain.from_iterable(map(dict.items, lists) if ty.cls is dict else lists))
+    return list(chain.from_iterable(map(methodcaller("items"), lists) if ty.cls is dict else lists))
 
 
 def _by_case(ty: Type, values: list[Any]) -> dict[int, list[Any]]:

@@ -100,11 +100,17 @@ def extend_world(items: str) -> str:
         shutil.copytree(ROOT / "wit", BUILD / "wit", copy_function=copy, dirs_exist_ok=True)
     for file in sorted((BUILD / "wit").glob("*.wit")):
         text = file.read_text(encoding="utf-8")
-        code = re.sub(r"//.*|/\*[\s\S]*?\*/", lambda comment: " " * len(comment[0]), text)
+        code = re.sub(r"//.*|/\*[\s\S]*?\*/", _blank, text)
         if world := re.search(r"\bworld\s+%?([\w-]+)\s*\{", code):
-            file.write_text(text[: world.end()] + items + text[world.end() :], encoding="utf-8")
+            # Without comments: the compiler copies them into docstrings, and escapes nothing.
+            file.write_text(code[: world.end()] + items + code[world.end() :], encoding="utf-8")
             return world[1]
     sys.exit("the files in wit/ define no world")
+
+
+def _blank(comment: re.Match[str]) -> str:
+    """Keeps the line numbers of the compiler's errors."""
+    return "\n" * comment[0].count("\n") or " "
 
 
 def install_compiler() -> None:

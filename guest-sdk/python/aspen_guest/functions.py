@@ -9,6 +9,8 @@ has a default, or that allows `None`. The docstring becomes the comment in gener
 """
 
 import inspect
+import re
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -33,6 +35,8 @@ def mutation(
     code: Any = None, /, *, tag: str | None = None, cross_shard: bool = False, error: Any = str
 ) -> Any:
     """Exports a function that may write. It remains an ordinary function for other code.
+
+    Write this above any other decorator.
 
     `tag` is the call's tag: a parameter, a field of one such as `"order.shop"`, or `'"literal"'`.
     With `cross_shard`, the function may use keys and rows with any tag. `error` is the type of the
@@ -67,7 +71,15 @@ class _Declaration:
     def function(self) -> Function:
         """Returns the signature. Call this after the import: an annotation may refer ahead."""
         name = self.code.__name__
-        hints = get_type_hints(self.code, include_extras=True)
+        # A client would bypass a later decorator, which may be checking its permissions.
+        outer = getattr(sys.modules[self.code.__module__], self.code.__qualname__, self.code)
+        if outer is not self.code and callable(outer):
+            raise TypeError(f"@mutation or @query must be above the other decorators of {name}")
+        try:
+            hints = get_type_hints(self.code, include_extras=True)
+        except NameError as error:
+            raise TypeError(f"an annotation of {name}: {error}") from None
+
         params = {}
         for param in inspect.signature(self.code).parameters.values():
             if param.kind in (param.VAR_POSITIONAL, param.VAR_KEYWORD):
@@ -75,13 +87,16 @@ class _Declaration:
             if param.name not in hints:
                 raise TypeError(f"parameter {param.name} of {name} needs a type annotation")
             ty = _located(f"parameter {param.name} of {name}", type_of, hints[param.name])
+            if ty.kind == "Option" and param.default not in (param.empty, None):
+                problem = f"parameter {param.name} of {name} could never be None"
+                raise TypeError(f"{problem}, which selects its default; remove one of the two")
             params[param.name] = ty if param.default is param.empty else option_of(ty)
         if "return" not in hints:
             raise TypeError(f"{name} needs a return annotation, such as `-> None`")
         result = _located(f"result of {name}", result_of, hints["return"])
         error = _located(f"error of {name}", type_of, self.error)
 
-        comment = (inspect.getdoc(self.code) or "").splitlines()
+        comment = _comment(self.code)
         if self.tag is not None:
             comment.append(f"@tag {_tag_directive(self.tag, name, params)}")
         if self.read_only:
@@ -118,6 +133,17 @@ def _located(place: str, derive: Callable[[Any], Type], hint: Any) -> Type:
         return derive(hint)
     except TypeError as error:
         raise TypeError(f"{place}: {error}") from None
+
+
+def _comment(code: Any) -> list[str]:
+    """Returns the lines of a docstring, without the control characters that WIT forbids."""
+    lines = []
+    for line in (inspect.getdoc(code) or "").splitlines():
+        if re.match(r"(?i)\s*@(tag|read[-_]?only|cross[-_]?shard)\b", line):
+            problem = f"the docstring of {code.__name__} has a routing directive"
+            raise TypeError(f"{problem}; use tag=, cross_shard= or @query instead")
+        lines.append("".join(filter(str.isprintable, line)))
+    return lines
 
 
 def _tag_directive(tag: str, function: str, params: dict[str, Type]) -> str:

@@ -230,7 +230,10 @@ class Table(Generic[Row]):
     def _old(self, found: dict[str, Any], fields: Sequence[str] | None) -> Any:
         old = self._previous.load(*found["previous"])
         # A default in place of a forgotten argument would erase the value in every row.
-        kept = [field for field, former in self._former.items() if getattr(old, former) is not None]
+        kept = []
+        for field, former in self._former.items():
+            if getattr(old, former) is not None or not self._row.fills_none(field):
+                kept.append(field)
         with self._row.requiring(kept):
             row = self._migrate(old)
         return row if fields is None else tuple(getattr(row, field) for field in fields)

@@ -59,7 +59,7 @@ export class Declared<Args, Result> {
     const { description, args = {}, returns, error, tag, crossShard } = this.#definition;
     const params = Object.entries(args).map(([name, column]) => {
       if (column instanceof Column) return memberOf(name, column.type);
-      const remedy = `for a default, declare t.option(...), and write { ${name} = ... } in the handler`;
+      const remedy = `for a default, use t.option, and { ${name} = ... } in the handler`;
       throw new TypeError(`parameter ${name} of ${key} must be a type from t; ${remedy}`);
     });
     const cases = [

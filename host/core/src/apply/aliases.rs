@@ -170,7 +170,7 @@ impl Addition<'_> {
         others.remove(&self.target.component);
         let mut bytes = self.bytes;
         for component in others {
-            bytes += large_bytes(view, &component)?;
+            bytes += large_bytes(view, component)?;
         }
         Ok(bytes)
     }

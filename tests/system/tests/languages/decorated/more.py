@@ -1,5 +1,6 @@
 """Functions for test_decorated.py. guide.py holds the code of functions-python.md."""
 
+from collections import OrderedDict
 from dataclasses import dataclass, field
 from datetime import datetime
 from decimal import Decimal
@@ -7,7 +8,7 @@ from enum import Enum, Flag, auto
 from typing import Generic, Literal, TypeVar
 from uuid import UUID
 
-from aspen_guest import F32, S8, U8, U32, U64, Err, Table, context, mutation, query, store, timers
+from aspen_guest import F32, S8, U8, U32, U64, Err, Table, mutation, query, store, timers
 from aspen_guest.tables import _migrate
 from componentize_py_types import Ok
 
@@ -28,7 +29,7 @@ class Line:
     price: Decimal
     note: str | None
     units: U32
-    sold_at: datetime
+    size: str
     paid: bool
     labels: list[str]
 
@@ -44,10 +45,10 @@ class Page(Generic[T]):
 
 @mutation(tag="shop")
 def fill(shop: str, count: U32) -> None:
-    now, price = context.now(), Decimal("2.50")
+    price = Decimal("2.50")
     for _ in range(count):
         id = lines.next_id(shop)
-        lines.insert(Line(shop, id, "tea", Color.LIGHT_RED, price, None, 1, now, True, ["a", "b"]))
+        lines.insert(Line(shop, id, "tea", Color.LIGHT_RED, price, None, 1, "s", True, ["a", "b"]))
 
 
 @query(tag="shop")
@@ -61,6 +62,7 @@ def page(shop: str, *, limit: U32 = 2, spoiled: U32 | None = None) -> Page[Line]
 class Rights(Flag):
     READ = 4
     GRANT_ALL = 1
+    UNNAMED_BITS = 24
 
 
 @dataclass(frozen=True)
@@ -118,6 +120,21 @@ def same(value: Everything, refuse: bool = False) -> Everything:
 @query
 def wrong(code: str) -> list[Literal["a"] | None]:
     return eval(code)  # type: ignore[no-any-return]
+
+
+@dataclass
+class Refusal(Exception):
+    code: U8
+
+
+@query(error=Refusal)
+def edges(
+    code: str, _order: Literal["up", "down"] | None, _same: Literal["down", "up", None]
+) -> tuple[list[Decimal], list[datetime], list[Rights], dict[str, int]]:
+    r"""Bindings would not compile with C:\users or "\"" in a docstring."""
+    decimals, times, rights, pairs = [], [], [], OrderedDict(a=1, b=2)  # type: ignore
+    exec(code)
+    return decimals, times, rights, pairs
 
 
 @mutation(tag='"t"')

@@ -91,6 +91,26 @@ class DecoratedTest(unittest.TestCase):
         }.items():
             self.assertRaisesRegex(Fault, message, self.shard.call, more.wrong, code)
 
+    def test_value_that_would_change_on_its_way_is_refused(self) -> None:
+        late = "datetime.fromisoformat('9999-12-31T23:00-05:00')"
+        for code, message in {
+            "decimals += Decimal(1), Decimal('1E+30')": r"\[0\]\[1\] is 1E\+30; round it",
+            "decimals += Decimal('1E+20'), Decimal('1E-40')": "is 1E-40; round it",
+            "decimals.append(Decimal('NaN'))": "must be finite",
+            f"times.append({late})": "outside the years 1 to 9999",
+            "rights.append(Rights.UNNAMED_BITS)": "each bit needs a member",
+        }.items():
+            self.assertRaisesRegex(Fault, message, self.shard.call, more.edges, code)
+
+        code = "decimals += Decimal('1E+20'), Decimal('1E-20'); pairs.move_to_end('a')"
+        decimals, _, _, pairs = self.shard.call(more.edges, code, "up", None)
+        self.assertEqual((decimals, list(pairs)), ([10**20, Decimal("1E-20")], ["b", "a"]))
+
+    def test_error_that_is_an_exception_can_be_raised(self) -> None:
+        with self.assertRaises(Err) as refused:
+            self.shard.call("edges", "raise Refusal(7)")
+        self.assertEqual(refused.exception.value, more.Refusal(7))
+
     def test_migration_that_omits_a_value_is_refused(self) -> None:
         def migrate(code: str, assignee: str | None) -> None:
             request = json.dumps(["ticket", [[code, assignee, 7]]])

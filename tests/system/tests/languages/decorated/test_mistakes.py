@@ -23,6 +23,12 @@ MISTAKES = {
     "@mutation\ndef f() -> Literal['a_b', 'a-b']: ...": "must differ in more than their style",
     "@mutation(tag='b')\ndef f(a: str) -> None: ...": "the tag b is not a parameter of f",
     "@mutation('a')\ndef f(a: str) -> None: ...": "options must be named, such as tag='a'",
+    "@staticmethod\n@mutation\ndef f() -> None: ...": "must be above the other decorators of f",
+    "@mutation\ndef f() -> None:\n '@cross-shard'": "the docstring of f has a routing directive",
+    "@mutation\ndef f(a: int | None = 1) -> None: ...": "parameter a of f could never be None",
+    "@mutation\ndef f(a: 'Absent') -> None: ...": "an annotation of f: name 'Absent'",
+    "@mutation\ndef f(a: dict[list[int], int]) -> None: ...": "are not hashable",
+    "@mutation\ndef f(self: int) -> None: ...": "need distinct names other than self",
     "@mutation\nasync def f() -> None: ...": "without async",
     "@mutation\ndef f() -> None: ...\n" * 2: "two functions are named f",
     "@dataclass\nclass Tree: children: 'list[Tree]'\n@mutation\ndef f() -> Tree: ...": (
