@@ -244,7 +244,12 @@ impl Operator {
         promise: Promise<'_>,
     ) -> Values {
         let what = promise.what;
-        backup::check(files, drop).unwrap_or_else(|error| panic!("{what}: check: {error}"));
+        match backup::check(files, drop) {
+            Ok(_) => {}
+            // Under the space alarm, a change log may discard what the backup has not read yet.
+            Err(BackupError::Gap { .. }) if self.machines.has_full_disk() => {}
+            Err(error) => panic!("{what}: check: {error}"),
+        }
         let point = Restorable::find(files, to).unwrap_or_else(|error| panic!("{what}: {error}"));
         let shards = match variant % 3 {
             0 => 1 + u16::from(variant / 3) % SHARDS_MAX,
