@@ -10,7 +10,7 @@ use aspen_core::codec::decode;
 use aspen_core::entry::{
     CatalogChange, CheckedChange, Command, Deployment, Entry, Outcome, Source,
 };
-use aspen_core::function::{Call, CallInput, Functions};
+use aspen_core::function::{Call, CallInput, CallResult, Functions};
 use aspen_core::ids::{Caller, ComponentHash, ComponentRef, Name, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
@@ -211,7 +211,8 @@ fn functions_call_cost_is_deterministic() {
     };
     let (functions, model) = (&shard.functions, &shard.model);
     // Concurrent threads share only the engine and its pool.
-    let calls = || (0..50).map(|_| functions.call(model, &input).unwrap()).collect::<Vec<_>>();
+    let call = |_| CallResult { is_new_instance: false, ..functions.call(model, &input).unwrap() };
+    let calls = || (0..50).map(call).collect::<Vec<_>>();
     let results = thread::scope(|scope| {
         let thread = || thread::Builder::new().stack_size(STACK_BYTES);
         let threads: Vec<_> =
