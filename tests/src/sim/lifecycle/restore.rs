@@ -42,11 +42,19 @@ struct Promise<'a> {
     is_consistent: bool,
     /// True if the report requires a repair of the table's indexes.
     needs_repair: bool,
+    /// True if a continuous backup may lack the full backup that must follow a gap.
+    may_end_in_gap: bool,
 }
 
 impl<'a> Promise<'a> {
     fn of_backup(cut: &'a dyn Fn(&str) -> Option<Cut>) -> Promise<'a> {
-        Promise { what: "restore", cut, is_consistent: true, needs_repair: false }
+        Promise {
+            what: "restore",
+            cut,
+            is_consistent: true,
+            needs_repair: false,
+            may_end_in_gap: false,
+        }
     }
 }
 
@@ -139,12 +147,16 @@ impl Operator {
             self.machines.run_for(Duration::from_millis(500)).await;
         }
 
+        // Under the space alarm, a change log may discard what the backup has not read yet.
+        let may_end_in_gap = self.machines.has_full_disk();
         self.stop_cluster().await;
         let ranges = backup::ranges(&files).unwrap_or_else(|error| panic!("restore: {error}"));
         let (first, last) = ranges[rand::random_range(0..ranges.len())];
         let time = Timestamp::new(rand::random_range(first.get()..=last.get()));
         let cut = Cut { kept_before: time.after(1), lost_after: time };
-        self.replace_cluster(&files, Some(time), variant, Promise::of_backup(&|_| Some(cut))).await;
+        let cut = |_: &str| Some(cut);
+        let promise = Promise { may_end_in_gap, ..Promise::of_backup(&cut) };
+        self.replace_cluster(&files, Some(time), variant, promise).await;
         Ok(())
     }
 
@@ -199,6 +211,7 @@ impl Operator {
             cut: &cut,
             is_consistent: recovered.is_consistent() && recovered.doubts.is_empty(),
             needs_repair: recovered.tables_to_repair().contains(&ITEM),
+            may_end_in_gap: false,
         };
         self.replace_cluster(&files, None, variant / 4, promise).await;
     }
@@ -246,8 +259,7 @@ impl Operator {
         let what = promise.what;
         match backup::check(files, drop) {
             Ok(_) => {}
-            // Under the space alarm, a change log may discard what the backup has not read yet.
-            Err(BackupError::Gap { .. }) if self.machines.has_full_disk() => {}
+            Err(BackupError::Gap { .. }) if promise.may_end_in_gap => {}
             Err(error) => panic!("{what}: check: {error}"),
         }
         let point = Restorable::find(files, to).unwrap_or_else(|error| panic!("{what}: {error}"));
