@@ -1,5 +1,5 @@
 import { mutation, query, t } from './aspen-guest/index.ts';
-import { lines, move } from './tables.ts';
+import { greatestTotal, lines, move } from './tables.ts';
 
 export const transfer = mutation({
   args: { bank: t.string, source: t.u64, target: t.u64, amount: t.s64 },
@@ -13,4 +13,11 @@ export const page = query({
   returns: t.list(lines.row),
   tag: 'shop',
   handler: ({ shop, limit }) => lines.scan(shop).page(limit).rows,
+});
+
+export const tally = query({
+  args: { shop: t.string, count: t.u32 },
+  returns: t.u32,
+  tag: 'shop',
+  handler: ({ shop, count }) => greatestTotal(shop, count),
 });

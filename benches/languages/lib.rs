@@ -2,6 +2,8 @@
 
 #[aspen_guest::component]
 pub mod app {
+    use std::collections::BTreeMap;
+
     use aspen_guest::Table;
 
     #[derive(Table)]
@@ -41,5 +43,14 @@ pub mod app {
     #[export(tag = shop, read_only)]
     pub fn page(shop: String, limit: u32) -> Vec<Line> {
         Line::scan(&shop).page(limit as _).0
+    }
+
+    #[export(tag = shop, read_only)]
+    pub fn tally(shop: String, count: u32) -> u32 {
+        let mut totals = BTreeMap::new();
+        for number in 0..count {
+            *totals.entry(format!("{shop}-{}", number % 101)).or_insert(0) += number;
+        }
+        totals.into_values().max().unwrap_or(0)
     }
 }

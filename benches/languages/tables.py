@@ -41,3 +41,11 @@ def move(bank: str, source: int, target: int, amount: int) -> int:
     accounts.update(payer)
     accounts.update(payee)
     return payer.balance
+
+
+def greatest_total(shop: str, count: int) -> int:
+    totals: dict[str, int] = {}
+    for number in range(count):
+        key = f"{shop}-{number % 101}"
+        totals[key] = totals.get(key, 0) + number
+    return max(totals.values(), default=0)

@@ -34,3 +34,12 @@ export function move(bank: string, source: bigint, target: bigint, amount: bigin
   accounts.update(to);
   return from.balance;
 }
+
+export function greatestTotal(shop: string, count: number): number {
+  const totals = new Map<string, number>();
+  for (let number = 0; number < count; number++) {
+    const key = `${shop}-${number % 101}`;
+    totals.set(key, (totals.get(key) ?? 0) + number);
+  }
+  return Math.max(0, ...totals.values());
+}

@@ -1,8 +1,9 @@
 """Measures a node's CPU time per call in each guest language, and the cost of a TypeScript edit.
 
 One node with one shard serves 16 calls at a time. A transfer reads and writes two rows, and a page
-has rows of ten fields. Guarantees that the run fails unless all guests return the same page. A
-baseline runs in alternating turns, with its own SDKs and client.
+has rows of ten fields. A tally only computes: it formats 10,000 keys and adds to a map. Guarantees
+that the run fails unless all guests return the same page. A baseline runs in alternating turns,
+with its own SDKs and client.
 """
 
 import contextlib
@@ -25,6 +26,7 @@ CALLS = {
     "transfer": ("call", "transfer", ["a", 1, 2, 1]),
     "page of 20": ("query", "page", ["a", 20]),
     "page of 1,000": ("query", "page", ["a", 1000]),
+    "tally": ("query", "tally", ["a", 10_000]),
 }
 LINE = dict(
     shop="a", item="green tea", color="green", size="s", note="a gift", units=1, cents=250,

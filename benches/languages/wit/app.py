@@ -1,5 +1,5 @@
 import wit_world
-from tables import lines, move
+from tables import greatest_total, lines, move
 
 
 class WitWorld(wit_world.WitWorld):
@@ -8,3 +8,6 @@ class WitWorld(wit_world.WitWorld):
 
     def page(self, shop: str, limit: int) -> list[wit_world.Line]:
         return [wit_world.Line(**vars(row)) for row in lines.scan(shop).page(limit)[0]]
+
+    def tally(self, shop: str, count: int) -> int:
+        return greatest_total(shop, count)
