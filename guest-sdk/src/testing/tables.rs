@@ -79,7 +79,7 @@ impl CallStore for NativeTable {
         limit: usize,
     ) -> Result<Page, TableError> {
         let page = host::scan(&range.start, Some(&range.end), reverse, limit as u32);
-        let items = page.items.into_iter().map(|item| (item.key, item.record.value)).collect();
-        Ok(Page { items, more: page.more })
+        let items = page.items.into_iter().map(|item| (item.key, item.record.value));
+        Ok(Page::new(items, page.more))
     }
 }

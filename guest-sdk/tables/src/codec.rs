@@ -135,8 +135,11 @@ impl Type {
     /// Returns true if two types are equal and cheap to compare. For others, it is faster to check
     /// the value again.
     #[inline]
-    pub(crate) fn is_same_scalar(&self, other: &Type) -> bool {
-        let ty = self.required();
+    pub(crate) fn is_same_simple(&self, other: &Type) -> bool {
+        let ty = match self.required() {
+            Self::List(item) => item.required(),
+            ty => ty,
+        };
         ty.is_scalar() && !matches!(ty, Self::Enum(_)) && self == other
     }
 

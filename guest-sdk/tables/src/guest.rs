@@ -61,8 +61,8 @@ fn run<S: CallStore>(
     operation: Operation,
     input: &[u8],
 ) -> Result<Vec<u8>, S::Error> {
-    let mut table =
-        Table { store, scans, schema, selected: None, out: Output::new(schema.encoding) };
+    let out = Output::new(schema.encoding);
+    let mut table = Table { store, scans, schema, selected: None, out, spare: Values::default() };
     let list = |store: &mut S| -> Result<_, S::Error> {
         store.charge(count_values(input))?;
         Ok(Value::decode(input)?.into_list()?)
@@ -90,6 +90,8 @@ struct Table<'a, S> {
     /// The positions of the declared fields to return, unless all are wanted.
     selected: Option<Vec<usize>>,
     out: Output,
+    /// The previous row of the output, whose buffers the next one reuses.
+    spare: Values,
 }
 
 /// The keys of a selection, and the prefix of the rows or the index.
@@ -123,11 +125,16 @@ impl<'a, S: CallStore> Table<'a, S> {
     /// Appends a row to the output.
     fn output(&mut self, key: &[u8], stored: &[u8]) -> Result<(), S::Error> {
         let table = self.store.descriptor(key)?;
-        let row = load(self.store, &table, key, stored)?;
+        let row = if is_stale(&table, stored) {
+            load(self.store, &table, key, stored)?
+        } else {
+            Row::decode_into(&table, stored, std::mem::take(&mut self.spare))?
+        };
         // A historical query runs new code on the table as it was.
         let is_old = table.version < self.schema.version;
         let Some(previous) = self.schema.previous.as_ref().filter(|_| is_old) else {
             let work = row.project(&self.schema.fields, self.selected.as_deref(), &mut self.out)?;
+            self.spare = row.into_values();
             return self.store.charge(work);
         };
         self.out.token(Token::Map(1));
@@ -194,7 +201,7 @@ impl<'a, S: CallStore> Table<'a, S> {
         let Schema { fields, encoding, .. } = self.schema;
         let mut rest = input;
         if *encoding == Encoding::Cbor
-            && let Some(values) = Values::take_stored(fields, &mut rest)
+            && let Some(values) = Values::default().take_stored(fields, &mut rest)
             && values.count() == fields.len()
             && rest.is_empty()
         {
@@ -299,13 +306,16 @@ impl<'a, S: CallStore> Table<'a, S> {
         reverse: bool,
         limit: usize,
     ) -> Result<Page, S::Error> {
-        let mut found = Page { items: vec![], more: !keys.range.is_empty() };
-        while found.items.is_empty() && found.more {
+        let mut found = Page::default();
+        found.more = !keys.range.is_empty();
+        while found.items().len() == 0 && found.more {
             let page = self.page(&keys, reverse, limit)?;
             // Neither source is complete beyond its last key.
-            let end = page.items.last().filter(|_| page.more).map(|(key, _)| key.clone());
-            let mut merged: BTreeMap<_, _> =
-                page.items.into_iter().map(|(key, value)| (key, (Some(value), None))).collect();
+            let end = page.resume_after();
+            let mut merged: BTreeMap<_, _> = page
+                .items()
+                .map(|(key, value)| (key.to_vec(), (Some(value.to_vec()), None)))
+                .collect();
             let changes = self.scans.changes(keys.with_prefix(), time);
             for (key, undo) in first(changes, reverse, limit + 1) {
                 self.store.charge(2)?;
@@ -319,9 +329,10 @@ impl<'a, S: CallStore> Table<'a, S> {
                     Some(Some(row)) => self.if_selected(&row, index, all)?,
                 };
                 keys.skip_to(&key, reverse);
-                let is_end = end.as_ref() == Some(&key);
-                found.items.extend(value.map(|value| (key, value)));
-                if is_end {
+                if let Some(value) = value {
+                    found.push(&key, &value);
+                }
+                if end == Some(&key) {
                     break;
                 }
             }
@@ -349,12 +360,13 @@ impl<'a, S: CallStore> Table<'a, S> {
 
     /// Hints at the shadows of the stale rows in a page.
     fn prefetch_shadows(&mut self, page: &Page, is_index: bool) -> Result<(), S::Error> {
-        let [(first, _), _, ..] = &page.items[..] else { return Ok(()) };
+        let mut items = page.items();
+        let (Some((first, _)), Some(_)) = (items.next(), items.next()) else { return Ok(()) };
         let table = self.store.descriptor(first)?;
         if !table.has_stale_rows() {
             return Ok(());
         }
-        let stale = page.items.iter().filter(|(_, row)| is_index || is_stale(&table, row));
+        let stale = page.items().filter(|(_, row)| is_index || is_stale(&table, row));
         let rows = stale.map(|(key, value)| if is_index { value } else { key });
         let shadows: Vec<_> = rows.map(|row| layout::sibling(&table.name, SHADOWS, row)).collect();
         self.store.prefetch(shadows.iter().map(|key| &key[..]))
@@ -395,10 +407,10 @@ impl<'a, S: CallStore> Table<'a, S> {
             None => self.page(&keys, reverse, limit)?,
         };
         if index.is_some() {
-            for (_, value) in &mut page.items {
-                *value = layout::pointed_key(&self.schema.name, value);
-            }
-            self.store.prefetch(page.items.iter().map(|(_, row)| &row[..]))?;
+            let name = &self.schema.name;
+            let rows = page.items().map(|(key, value)| (key, layout::pointed_key(name, value)));
+            page = Page::new(rows, page.more);
+            self.store.prefetch(page.items().map(|(_, row)| row))?;
         }
         self.prefetch_shadows(&page, index.is_some())?;
         self.output_page(&page, index, &all.prefix)
@@ -412,9 +424,10 @@ impl<'a, S: CallStore> Table<'a, S> {
         prefix: &[u8],
     ) -> Result<(), S::Error> {
         let mut count = 0;
-        while let Some((key, value)) =
-            page.items.get(count).filter(|_| self.out.size() < PAGE_ROWS_BYTES)
-        {
+        for (key, value) in page.items() {
+            if self.out.size() >= PAGE_ROWS_BYTES {
+                break;
+            }
             if let Some(Index { name, .. }) = index {
                 let dangling = || Corrupt.error(format!("index {name} refers to a missing row"));
                 let stored = self.store.get(value)?.ok_or_else(dangling)?;
@@ -426,8 +439,8 @@ impl<'a, S: CallStore> Table<'a, S> {
         }
         let mut rows = std::mem::take(&mut self.out.items);
         self.out.token(Token::Array(3));
-        self.out.token(Token::Bool(page.more || count < page.items.len()));
-        self.out.token(Token::Bytes(&cursors(prefix, &page.items[..count])));
+        self.out.token(Token::Bool(page.more || count < page.items().len()));
+        self.out.token(Token::Bytes(&cursors(prefix, page.items().take(count))));
         self.out.token(Token::Array(count));
         self.out.items.append(&mut rows);
         self.out.end_array();
@@ -454,10 +467,10 @@ impl<'a, S: CallStore> Table<'a, S> {
         let Some(mut keys) = self.select(Some(index), by)? else { return Ok(total) };
         loop {
             let page = self.page(&keys, false, PAGE_ROWS_MAX)?;
-            for (_, cell) in &page.items {
+            for (_, cell) in page.items() {
                 total = total.plus(Total::decode(Some(cell))?);
             }
-            let Some((last, _)) = page.items.last().filter(|_| page.more) else { return Ok(total) };
+            let Some(last) = page.resume_after() else { return Ok(total) };
             keys.skip_to(last, false);
         }
     }
@@ -476,7 +489,7 @@ impl<'a, S: CallStore> Table<'a, S> {
             (None, Some(max)) => {
                 let upper = Bound::Included((max / 2).into());
                 let last = self.last_row(Selection { upper, ..Selection::new([tag.clone()]) })?;
-                let last = last.map(|(key, row)| load(self.store, &table, &key, &row));
+                let last = last.items().next().map(|(key, row)| load(self.store, &table, key, row));
                 let last = last.transpose()?;
                 self.store.charge(last.as_ref().map_or(0, Row::work))?;
                 last.and_then(|row| id_of(&row)).unwrap_or(0)
@@ -506,15 +519,16 @@ impl<'a, S: CallStore> Table<'a, S> {
         if Some(id) > max {
             Ok(false)
         } else if values.len() < self.schema.key.len() {
-            Ok(self.last_row(Selection::new(values))?.is_some())
+            Ok(self.last_row(Selection::new(values))?.items().next().is_some())
         } else {
             Ok(self.key(values)?.map_or(Ok(None), |key| self.read(&key))?.is_some())
         }
     }
 
-    fn last_row(&mut self, by: Selection) -> Result<Option<Item>, S::Error> {
-        let Some(keys) = self.select(None, by)? else { return Ok(None) };
-        Ok(self.page(&keys, true, 1)?.items.pop())
+    /// Returns a page with the last row of a selection, if it has any.
+    fn last_row(&mut self, by: Selection) -> Result<Page, S::Error> {
+        let Some(keys) = self.select(None, by)? else { return Ok(Page::default()) };
+        self.page(&keys, true, 1)
     }
 }
 
@@ -540,14 +554,14 @@ pub fn decode_id(stored: &[u8]) -> Result<u64, TableError> {
 }
 
 /// Returns the offsets at which each cursor starts and the last one ends, and then the cursors.
-fn cursors(prefix: &[u8], items: &[Item]) -> Vec<u8> {
+fn cursors<'a>(prefix: &[u8], mut items: impl ExactSizeIterator<Item = Item<'a>>) -> Vec<u8> {
     const OFFSET_BYTES: usize = size_of::<u32>();
     let suffix = layout::cursor(prefix, prefix);
     let mut out = vec![0; OFFSET_BYTES * (items.len() + 1)];
     for at in 0..=items.len() {
         let offset = out.len() as u32;
         out[OFFSET_BYTES * at..][..OFFSET_BYTES].copy_from_slice(&offset.to_le_bytes());
-        if let Some((key, _)) = items.get(at) {
+        if let Some((key, _)) = items.next() {
             out.extend_from_slice(&key[prefix.len()..]);
             out.extend_from_slice(&suffix);
         }

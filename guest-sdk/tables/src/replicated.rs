@@ -70,9 +70,11 @@ impl<S: CallStore> CallStore for LocalCopy<'_, S> {
     ) -> Result<Page, S::Error> {
         let bound = |key: &[u8]| [&self.copy, &key[self.original.len()..]].concat();
         let range = bound(&range.start)..bound(&range.end);
-        let mut page = self.store.scan(&range, reverse, limit)?;
-        for (key, _) in &mut page.items {
-            key.drain(self.original.len()..self.copy.len());
+        let copies = self.store.scan(&range, reverse, limit)?;
+        let mut page = Page::default();
+        page.more = copies.more;
+        for (key, value) in copies.items() {
+            page.push(&[&key[..self.original.len()], &key[self.copy.len()..]].concat(), value);
         }
         Ok(page)
     }

@@ -44,11 +44,12 @@ pub struct Values {
 }
 
 impl Values {
-    /// Takes an array with a value for each field, if it has the stored encoding.
-    pub(crate) fn take_stored(fields: &[Field], input: &mut &[u8]) -> Option<Values> {
+    /// Replaces the values with an array that has one for each field, in the stored encoding.
+    pub(crate) fn take_stored(mut self, fields: &[Field], input: &mut &[u8]) -> Option<Values> {
         let mut rest = *input;
         let Token::Array(length) = Token::read(&mut rest).ok()? else { return None };
-        let mut spans = Vec::with_capacity(fields.len());
+        self.spans.clear();
+        self.spans.reserve(fields.len());
         let mut nested = 0;
         for field in fields.get(..length)? {
             let start = input.len() - rest.len();
@@ -57,13 +58,12 @@ impl Values {
             if CONTAINER_HEADS.contains(&input[start]) {
                 nested += count_values(&input[span.clone()]);
             }
-            spans.push(span);
+            self.spans.push(span);
         }
-        Some(Values {
-            bytes: input.split_off(..input.len() - rest.len())?.into(),
-            spans,
-            work: nested / CHECKS_PER_DECODE,
-        })
+        self.bytes.clear();
+        self.bytes.extend_from_slice(input.split_off(..input.len() - rest.len())?);
+        self.work = nested / CHECKS_PER_DECODE;
+        Some(self)
     }
 
     /// Takes a row that a function has written, and converts values as necessary.
@@ -183,7 +183,7 @@ impl<'a> Row<'a> {
             let at = field.position_near(&table.fields, from);
             let at = at.map_or_else(|| position(&table.fields, &field.name), Ok)?;
             let ty = &table.fields[at].ty;
-            if !ty.is_same_scalar(&field.ty) && ty.skip(&mut given.encoded(from)).is_none() {
+            if !ty.is_same_simple(&field.ty) && ty.skip(&mut given.encoded(from)).is_none() {
                 return Err(given.decode(from, field).mismatch(ty).within(&field.name));
             }
             spans[at] = given.spans[from].clone();
@@ -196,9 +196,18 @@ impl<'a> Row<'a> {
     /// # Errors
     /// `Corrupt` if the row does not match the descriptor, or has another version.
     pub fn decode(table: &'a Descriptor, bytes: &[u8]) -> Result<Self, TableError> {
+        Self::decode_into(table, bytes, Values::default())
+    }
+
+    /// Like [`Self::decode`], but reuses the buffers of `spare`.
+    pub(crate) fn decode_into(
+        table: &'a Descriptor,
+        bytes: &[u8],
+        spare: Values,
+    ) -> Result<Self, TableError> {
         let is_current =
             epoch_of(bytes).is_some_and(|it| (table.since..=table.epoch).contains(&it));
-        let values = stored_values(&table.fields, bytes).filter(|_| is_current);
+        let values = stored_values(&table.fields, bytes, spare).filter(|_| is_current);
         Ok(Self { table, values: values.ok_or_else(|| corrupt(table))? })
     }
 
@@ -283,7 +292,7 @@ impl<'a> Row<'a> {
                 continue;
             };
             let field = &self.table.fields[at];
-            if !field.ty.is_same_scalar(&wanted.ty)
+            if !field.ty.is_same_simple(&wanted.ty)
                 && wanted.ty.skip(&mut self.values.encoded(at)).is_none()
             {
                 let mut value = self.values.decode(at, field);
@@ -328,7 +337,8 @@ pub fn entries(
     fields: &[Field],
     stored: &[u8],
 ) -> Result<Vec<(String, Value)>, TableError> {
-    Ok(stored_values(fields, stored).ok_or_else(|| corrupt(table))?.into_entries(fields))
+    let values = stored_values(fields, stored, Values::default());
+    Ok(values.ok_or_else(|| corrupt(table))?.into_entries(fields))
 }
 
 /// Returns the epoch of a stored row without decoding its fields.
@@ -336,9 +346,9 @@ pub fn epoch_of(mut bytes: &[u8]) -> Option<u64> {
     Token::read(&mut bytes).ok()?.to_integer()?.try_into().ok()
 }
 
-fn stored_values(fields: &[Field], mut stored: &[u8]) -> Option<Values> {
+fn stored_values(fields: &[Field], mut stored: &[u8], spare: Values) -> Option<Values> {
     Token::read(&mut stored).ok()?;
-    let values = Values::take_stored(fields, &mut stored).filter(|_| stored.is_empty())?;
+    let values = spare.take_stored(fields, &mut stored).filter(|_| stored.is_empty())?;
     values.with_defaults(fields).ok()
 }
 
@@ -363,7 +373,7 @@ mod tests {
         let mut stored = vec![];
         let points = Value::List(vec![Value::List(vec![Value::Integer(0)]); 1000]);
         Value::List(vec![points]).write(&mut stored);
-        let values = Values::take_stored(&fields, &mut &*stored).unwrap();
+        let values = Values::default().take_stored(&fields, &mut &*stored).unwrap();
         let checks = values.work;
         assert_eq!(checks, 2001 / CHECKS_PER_DECODE);
         assert!(

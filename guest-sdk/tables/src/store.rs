@@ -60,13 +60,47 @@ pub trait CallStore: Store {
 }
 
 /// A key and its value.
-pub type Item = (Vec<u8>, Vec<u8>);
+pub type Item<'a> = (&'a [u8], &'a [u8]);
 
-/// One page of a scan.
+/// One page of a scan: keys and values, in the order of the scan.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// The keys and values, in the order of the scan.
-    pub items: Vec<Item>,
+    /// All keys and values. One buffer saves two allocations per row.
+    bytes: Vec<u8>,
+    /// For each item, the offsets of its key, of its value and of its end.
+    offsets: Vec<[usize; 3]>,
     /// True if the range has further keys.
     pub more: bool,
+}
+
+impl Page {
+    /// Returns a page with these keys and values.
+    pub fn new(
+        items: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+        more: bool,
+    ) -> Page {
+        let mut page = Page { more, ..Page::default() };
+        for (key, value) in items {
+            page.push(key.as_ref(), value.as_ref());
+        }
+        page
+    }
+
+    /// Appends a key and its value.
+    pub fn push(&mut self, key: &[u8], value: &[u8]) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+        self.offsets.push([start, start + key.len(), self.bytes.len()]);
+    }
+
+    pub(crate) fn items(&self) -> impl DoubleEndedIterator<Item = Item<'_>> + ExactSizeIterator {
+        let offsets = self.offsets.iter();
+        offsets.map(|&[key, value, end]| (&self.bytes[key..value], &self.bytes[value..end]))
+    }
+
+    /// Returns the key after which the scan continues, unless it is complete.
+    pub(crate) fn resume_after(&self) -> Option<&[u8]> {
+        self.items().next_back().filter(|_| self.more).map(|(key, _)| key)
+    }
 }

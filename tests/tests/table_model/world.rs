@@ -212,6 +212,6 @@ impl CallStore for World {
         let limit = limit.min(1 + self.below(6));
         let more = items.len() > limit;
         items.truncate(limit);
-        Ok(Page { items, more })
+        Ok(Page::new(items, more))
     }
 }

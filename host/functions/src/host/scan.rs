@@ -31,13 +31,29 @@ pub(super) fn scan(
     limit: usize,
     pay: &mut dyn FnMut(usize) -> Result<(), CallStop>,
 ) -> Result<ScanPage, CallStop> {
+    let mut items = vec![];
+    let mut add = |key: &[u8], record| items.push((key.to_vec(), record));
+    let more = visit(overlay, view, range, reverse, limit, pay, &mut add)?;
+    Ok(ScanPage { items, more })
+}
+
+/// Like [`scan`], but passes each entry to `add`. Returns true if the range has further keys.
+pub(super) fn visit(
+    overlay: &Overlay,
+    view: &dyn View,
+    range: &KeyRange,
+    reverse: bool,
+    limit: usize,
+    pay: &mut dyn FnMut(usize) -> Result<(), CallStop>,
+    add: &mut dyn FnMut(&[u8], Record),
+) -> Result<bool, CallStop> {
     if range.is_empty() {
-        return Ok(ScanPage::default());
+        return Ok(false);
     }
     let writes = overlay.writes_in(range, reverse).peekable();
-    let limit = limit.min(SCAN_ENTRIES_MAX);
-    let page = ScanPage::default();
-    let mut merge = Merge { overlay, writes, reverse, limit, page, bytes: 0, pay, stop: None };
+    let remaining = limit.min(SCAN_ENTRIES_MAX);
+    let mut merge =
+        Merge { overlay, writes, reverse, remaining, more: false, bytes: 0, pay, add, stop: None };
     view.scan(range, reverse, &mut |key, record| merge.visit(key, record))?;
     merge.finish()
 }
@@ -47,11 +63,13 @@ struct Merge<'a, W: Iterator<Item = Write<'a>>> {
     overlay: &'a Overlay,
     writes: Peekable<W>,
     reverse: bool,
-    limit: usize,
-    page: ScanPage,
+    /// The number of entries that the page can still take.
+    remaining: usize,
+    more: bool,
     /// Total size of the keys and values in the page.
     bytes: usize,
     pay: &'a mut dyn FnMut(usize) -> Result<(), CallStop>,
+    add: &'a mut dyn FnMut(&[u8], Record),
     stop: Option<CallStop>,
 }
 
@@ -82,8 +100,8 @@ impl<'a, W: Iterator<Item = Write<'a>>> Merge<'a, W> {
 
     /// Adds an entry to the page. Returns true to continue the scan.
     fn add(&mut self, key: &[u8], record: Record) -> bool {
-        if self.page.items.len() >= self.limit || self.bytes > SCAN_PAGE_BYTES {
-            self.page.more = true;
+        if self.remaining == 0 || self.bytes > SCAN_PAGE_BYTES {
+            self.more = true;
             return false;
         }
         let bytes = key.len() + record.value.as_bytes().len();
@@ -91,7 +109,8 @@ impl<'a, W: Iterator<Item = Write<'a>>> Merge<'a, W> {
             return false;
         }
         self.bytes += bytes;
-        self.page.items.push((key.to_vec(), record));
+        self.remaining -= 1;
+        (self.add)(key, record);
         true
     }
 
@@ -101,8 +120,8 @@ impl<'a, W: Iterator<Item = Write<'a>>> Merge<'a, W> {
     }
 
     /// Adds the writes that follow the last stored key.
-    fn finish(mut self) -> Result<ScanPage, CallStop> {
-        let is_open = self.stop.is_none() && !self.page.more;
+    fn finish(mut self) -> Result<bool, CallStop> {
+        let is_open = self.stop.is_none() && !self.more;
         while let Some((created, value)) = self.writes.next().filter(|_| is_open) {
             let value = value.as_ref().expect("only stored keys are deleted");
             if !self.add(created.as_bytes(), self.overlay.record(None, value)) {
@@ -111,7 +130,7 @@ impl<'a, W: Iterator<Item = Write<'a>>> Merge<'a, W> {
         }
         match self.stop {
             Some(stop) => Err(stop),
-            None => Ok(self.page),
+            None => Ok(self.more),
         }
     }
 }

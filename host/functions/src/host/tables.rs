@@ -11,6 +11,7 @@ use aspen_core::ids::ShardId;
 use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::{KEY_BYTES_MAX, SCAN_ENTRIES_MAX, VALUE_BYTES_MAX};
 use aspen_core::placement::{copy_shard, copy_tag, descriptor_key};
+use aspen_core::view::Record;
 use aspen_tables::TableErrorKind;
 use aspen_tables::descriptor::{Descriptor, unregistered};
 use aspen_tables::guest::{self, Operation};
@@ -24,7 +25,7 @@ use super::call_data::CallData;
 use super::call_stop::CallStop;
 use super::declared_table::DeclaredTable;
 use super::imports::leave_fuel;
-use super::scan::scan;
+use super::scan::visit;
 use crate::profile::prices::{
     BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, SCHEMA_BYTE_FUEL, TABLE_FIELD_FUEL,
     TABLE_VALUE_FUEL,
@@ -237,9 +238,11 @@ impl CallStore for Access<'_> {
         let range = KeyRange::from(&range.start..&range.end);
         self.call.check_range(&range)?;
         let mut pay = |bytes| self.fuel.charge(SCAN_ENTRY_FUEL, bytes);
-        let page = scan(&self.call.overlay, &self.call.view(), &range, reverse, limit, &mut pay)?;
-        let items =
-            page.items.into_iter().map(|(key, it)| (key, it.value.as_bytes().to_vec())).collect();
-        Ok(Page { items, more: page.more })
+        let mut page = Page::default();
+        let mut add = |key: &[u8], record: Record| page.push(key, record.value.as_bytes());
+        let view = &self.call.view();
+        let more = visit(&self.call.overlay, view, &range, reverse, limit, &mut pay, &mut add)?;
+        page.more = more;
+        Ok(page)
     }
 }
