@@ -149,8 +149,26 @@ fn manifest() -> Manifest {
         result: Some(own),
         routing: Default::default(),
     };
+    // Names that WIT does not allow.
+    let names = ["in_progress", "2xl", "A+", "A-", "", "\"it's\"  \\"];
+    let payload = Some(Type::Enum(names.map(String::from).into()));
+    let unusual = FunctionSignature {
+        name: "unusual".into(),
+        params: vec![],
+        result: Some(Type::Variant(vec![("giftCard".into(), payload)])),
+        routing: Default::default(),
+    };
     let component = ComponentHash::of(b"a component");
-    Manifest { component, bytes: 11, functions: vec![order, first, taken], tables: vec![] }
+    Manifest { component, bytes: 11, functions: vec![order, first, taken, unusual], tables: vec![] }
+}
+
+#[test]
+fn client_gen_quotes_the_names_of_cases() {
+    let typescript = from_manifest(&manifest(), "shop", Language::Typescript).unwrap();
+    assert!(typescript.contains(r#"| '"it\'s"  \\';"#), "{typescript}");
+    assert!(typescript.contains("{ tag: 'giftCard'; val:"), "{typescript}");
+    let python = from_manifest(&manifest(), "shop", Language::Python).unwrap();
+    assert!(python.contains(r#""A-", "", "\"it's\"  \\"]"#), "{python}");
 }
 
 #[test]

@@ -40,9 +40,8 @@ fn bytes(number: impl TryInto<u64>) -> String {
 }
 
 fn wit() -> Vec<Phrase> {
-    let fuel = "The fuel limit per call is {}, or {} if the component is larger than {} or";
     vec![
-        (fuel, vec![n(CALL_FUEL_MAX), n(LARGE_CALL_FUEL_MAX), bytes(COMPONENT_BYTES_MAX)]),
+        ("The fuel limit per call is {}. Fuel", vec![n(CALL_FUEL_MAX)]),
         ("a host call costs {}, and {} per byte in and out", vec![n(HOST_CALL_FUEL), n(BYTE_FUEL)]),
         (
             "a scan costs {}, {} per byte, and {} per key visited",
@@ -163,7 +162,7 @@ fn documents_on_functions() -> Vec<Phrase> {
 
 /// Phrases about large components in the documentation.
 fn documents_on_large_components() -> Vec<Phrase> {
-    let large_fuel = "| fuel per call | {} | {}, of which instantiation uses {} plus {} \
+    let large_fuel = "| fuel for instantiation | none | {}, plus {} \
         per module segment, {} per element and {} per {} bytes of data |";
     let large_functions = "| functions, largest body, nested blocks | {}, {}, {} | {}, {}, {} |";
     vec![
@@ -185,8 +184,6 @@ fn documents_on_large_components() -> Vec<Phrase> {
         (
             large_fuel,
             vec![
-                n(CALL_FUEL_MAX),
-                n(LARGE_CALL_FUEL_MAX),
                 n(LARGE_INSTANCE_FUEL),
                 n(SEGMENT_FUEL),
                 n(ELEMENT_FUEL),

@@ -52,6 +52,8 @@ class _Column(NamedTuple):
     schema: Any
     dump: Callable[[Any], Any] = _same
     load: Callable[[Any], Any] = _same
+    record: "RowType[Any] | None" = None
+    """The fields of a record, or of the records in an option, a list or a map."""
 
 
 class RowType(Generic[T]):
@@ -98,24 +100,23 @@ class RowType(Generic[T]):
         stem = attribute.removesuffix("_")
         return stem if iskeyword(stem) else attribute
 
-    def fills_none(self, attribute: str) -> bool:
-        """Returns true if a field's default is the right replacement for an old `None`."""
-        at = self._attributes.index(attribute)
-        schema = self.columns[at].schema
-        is_option = isinstance(schema, dict) and "option" in schema
-        return not is_option or fields(self._cls)[at].default is None  # type: ignore[arg-type]
-
-    def defaulted_fields_in(
-        self, previous: "RowType[Any]", renamed_from: Mapping[str, str]
-    ) -> dict[str, str]:
-        """Returns the name in `previous` of each field that is there and has a default here."""
-        former = {}
-        for field in fields(self._cls):  # type: ignore[arg-type]
+    def required_in_migration(
+        self, old: Any, renamed_from: Mapping[str, str]
+    ) -> Iterator[tuple["RowType[Any]", str]]:
+        """Yields the fields, at any depth, whose default would replace something in `old`."""
+        for field, column in zip(fields(self._cls), self.columns):  # type: ignore[arg-type]
+            former = renamed_from.get(field.name, "")
+            value = getattr(old, former, getattr(old, field.name, MISSING))
+            if value is MISSING:
+                continue
             has_default = field.default is not MISSING or field.default_factory is not MISSING
-            for name in (field.name, renamed_from.get(field.name)):
-                if has_default and name in previous._attributes:
-                    former[field.name] = name
-        return former
+            # A default is the right replacement for `None`, unless the field allows that value too.
+            is_option = isinstance(column.schema, dict) and "option" in column.schema
+            if has_default and (value is not None or is_option and field.default is not None):
+                yield self, field.name
+            if column.record:
+                for record in _records_in(value):
+                    yield from column.record.required_in_migration(record, {})
 
     @contextmanager
     def requiring(self, required: list[str]) -> Iterator[None]:
@@ -163,6 +164,14 @@ def case_name(case: Any) -> str:
     return kebab_case(case.name)
 
 
+def _records_in(value: Any) -> Iterator[Any]:
+    if isinstance(value, (list, tuple, dict)):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _records_in(item)
+    elif is_dataclass(value):
+        yield value
+
+
 def snake_case(name: str) -> str:
     return re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", name).lower()
 
@@ -208,8 +217,10 @@ def _column(hint: Any, outer: tuple[Any, ...]) -> _Column:
         return _scalar(widths[-1]) if widths else _column(args[0], outer)
     if (kind := kind_of(hint)) == "Timestamp":
         return _Column("timestamp", _dump_timestamp, from_micros)
-    if kind:
-        return _Column("uuid" if kind == "Uuid" else {"decimal": None}, load=class_of(kind))
+    if kind == "Uuid":
+        return _Column("uuid", load=partial(_load_uuid, class_of(kind)))
+    if kind == "Decimal":
+        return _Column({"decimal": None}, load=class_of(kind))
     if origin is Union or origin is UnionType:
         cases = [it for it in args if it is not NoneType]
         inner = _column(cases[0], outer) if len(cases) == 1 else _variant(cases, outer)
@@ -222,7 +233,7 @@ def _column(hint: Any, outer: tuple[Any, ...]) -> _Column:
         return _container("map", _column(args[1], outer), _map_dict)
     if origin is tuple and ... in args:
         items = _container("list", _column(args[0], outer), _map_list)
-        return _Column(items.schema, items.dump, lambda values: tuple(items.load(values)))
+        return items._replace(load=lambda values: tuple(items.load(values)))
     if origin is tuple and args:
         return _tuple([_column(it, outer) for it in args])
     if isinstance(hint, EnumType):
@@ -247,15 +258,19 @@ def _load_bytes(span: list[int]) -> bytes:
     return message[span[0] : span[1]]
 
 
+def _load_uuid(cls: Any, text: str) -> Any:
+    # The constructor costs several times as much fuel. The component's Python version is pinned.
+    return cls._from_int(int(text.replace("-", ""), 16))
+
+
 def _dump_timestamp(value: Any) -> Any:
     # The host would take an integer for microseconds, but it refuses the same digits as text.
     return str(value) if type(value) is int else value
 
 
 def _container(kind: str, inner: _Column, apply: Callable[[Any, Any], Any]) -> _Column:
-    schema, dump, load = inner
-    conversions = [it if it is _same else partial(apply, it) for it in (dump, load)]
-    return _Column({kind: schema}, *conversions)
+    dump, load = [it if it is _same else partial(apply, it) for it in (inner.dump, inner.load)]
+    return _Column({kind: inner.schema}, dump, load, inner.record)
 
 
 def _map_option(convert: Callable[[Any], Any], value: Any) -> Any:
@@ -307,6 +322,7 @@ def _record(cls: type, row: RowType[Any]) -> _Column:
         {"record": {name: column.schema for name, column in zip(row.names, row.columns)}},
         lambda it: dict(zip(row.names, row.dump(it))) if type(it) is cls else it,
         lambda it: row.load(*it),
+        row,
     )
 
 
@@ -339,9 +355,9 @@ def _case(hint: Any, outer: tuple[Any, ...]) -> _Column:
     if is_unit_case(cls):
         return _Column(None, load=lambda _: cls())
     if cls in (Ok, Err):
-        schema, dump, load = _column(get_args(hint)[0], outer)
+        schema, dump, load, _ = _column(get_args(hint)[0], outer)
     elif (row := RowType(cls, outer)).names == ["value"]:
-        schema, dump, load = row.columns[0]
+        schema, dump, load, _ = row.columns[0]
     else:
         return _record(cls, row)
     return _Column(schema, lambda it: dump(it.value), lambda it: cls(value=load(it)))

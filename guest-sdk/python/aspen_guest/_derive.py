@@ -30,6 +30,9 @@ _EXACT_RECORDS = {
     "Uuid": "uuid-text: string",
 }
 
+_KEBAB_CASE = r"[a-z][a-z0-9]*(-[a-z0-9]+)*"
+_ESCAPE = "utf8-x"
+
 _NAMED_KINDS = ("Record", "Variant", "Enum", "Flags")
 
 
@@ -102,17 +105,18 @@ class World:
 
     def _define(self, ty: Type, use: str, place: str) -> str:
         name, keyword = ty.name or use.lower(), ty.kind.lower()
+        labels = list(map(_case_label, ty.names)) if ty.kind in ("Enum", "Variant") else ty.names
         if ty.kind == "Record":
-            lines = self._fields(ty.names, ty.parts, name, place)
+            lines = self._fields(labels, ty.parts, name, place)
         else:
-            lines = [_identifier(case, place) for case in ty.names]
+            lines = [_identifier(label, place) for label in labels]
         if ty.kind == "Variant":
             for at, part in enumerate(ty.parts):
                 if part.kind != "Unit":
-                    lines[at] += f"({self._reference(part, f'{name}-{ty.names[at]}', place)})"
+                    lines[at] += f"({self._reference(part, f'{name}-{labels[at]}', place)})"
         if not lines:
             raise TypeError(f"{place}: {name} has no cases")
-        if len({it.lower() for it in ty.names}) < len(ty.names):
+        if len(set(labels)) < len(labels):
             raise TypeError(f"{place}: the names {ty.names} must differ in more than their style")
 
         body = "".join(f"        {line},\n" for line in lines)
@@ -137,12 +141,18 @@ def _class_name(wit_name: str) -> str:
     return "".join(word.capitalize() for word in wit_name.split("-"))
 
 
+def _case_label(name: str) -> str:
+    """Escapes a name that is not in kebab case. The host restores it; see aspen.wit."""
+    if re.fullmatch(_KEBAB_CASE, name) and not name.startswith(_ESCAPE):
+        return name
+    return _ESCAPE + name.encode().hex()
+
+
 def _identifier(name: str, place: str) -> str:
-    if not re.fullmatch(r"[a-zA-Z][a-zA-Z0-9]*(-[a-zA-Z0-9]+)*", name):
+    if not re.fullmatch(_KEBAB_CASE, name):
         raise TypeError(
             f"{place}: {name!r} cannot be part of an exported function: a name must start with a "
-            "letter, and have only ASCII letters, digits, and single separators between words; "
-            "for other text, use str"
+            "letter, and have only ASCII letters, digits, and single separators between words"
         )
     return f"%{name}" if name in _KEYWORDS else name
 

@@ -19,7 +19,7 @@ from typing import Any
 import wit_world
 from componentize_py_types import Err
 
-from . import _sandbox, context, tables
+from . import _heap, _sandbox, context, tables
 from ._derive import World, declared_functions
 from ._types import Function, Type, export_key, exports
 from ._values import check, conversion, unchanged
@@ -38,6 +38,10 @@ _LAZY_IMPORTS = {
     ],
     "uuid": ["hashlib"],
 }
+
+_MISSING_STANDARD_MODULE = """\
+a function lacks this part of the standard library. If a package imports a module such as ssl
+without needing it, first run: sys.modules["ssl"] = types.ModuleType("ssl")"""
 
 # The innermost frames and exceptions that are logged. A call's log holds 64 lines.
 _FRAMES_MAX = 12
@@ -105,6 +109,8 @@ def _export(function: Function, bound: Function, code: Callable[..., Any]) -> Ca
                 return lower_result(result)
             finally:
                 _sandbox.flush_output()
+                if _sandbox.missed_imports:
+                    raise _sandbox.missed_imports[0]
         except BaseException as error:
             _log_fault(error)
             # componentize-py prints the exception and traps. The cause must stay the last line.
@@ -221,8 +227,13 @@ def _load() -> type:
     try:
         wrapped = _written_exports() if os.path.isdir(_PROJECT + "wit") else _declared_exports()
     except ModuleNotFoundError as error:
-        error.add_note("a function can import only pure Python packages from requirements.txt")
+        if error.name in sys.stdlib_module_names:
+            error.add_note(_MISSING_STANDARD_MODULE)
+        else:
+            error.add_note("a function can import only pure Python packages from requirements.txt")
         raise
+    with open(_PROJECT + "build/modules.txt", encoding="utf-8") as file:
+        _sandbox.installed = file.read()
     wrapped[migration.name] = _export(migration, migration, tables._migrate)
 
     if schemas := tables._schemas():
@@ -237,6 +248,7 @@ def _load() -> type:
     _unawaited.clear()
     gc.freeze()
     gc.set_threshold(_GC_THRESHOLD)
+    _heap.prepare()
     return type("WitWorld", (), {name: staticmethod(call) for name, call in wrapped.items()})
 
 

@@ -3,7 +3,6 @@
 A hint has the same meaning as in a table (`_columns`), so a function can return a row.
 """
 
-import re
 from dataclasses import InitVar, fields, is_dataclass, replace
 from enum import EnumType, Flag
 from types import NoneType, UnionType
@@ -75,8 +74,8 @@ def option_of(ty: Type) -> Type:
 def _enum(cls: Any) -> Type:
     members = list(cls)
     kind = "Flags" if issubclass(cls, Flag) else "Enum"
-    ty = _with_cases(kind, cls, members, list(map(case_name, members)))
-    return replace(ty, name=kebab_case(cls.__name__))
+    names = list(map(case_name, members))
+    return Type(kind, cls, members=members, names=names, name=kebab_case(cls.__name__))
 
 
 def _record(hint: Any, outer: tuple[Any, ...]) -> Type:
@@ -126,7 +125,7 @@ def _union(hints: tuple[Any, ...], outer: tuple[Any, ...]) -> Type:
         values.discard(None)
         if not all(type(value) is str for value in values):
             raise TypeError("a Literal may have only strings; use an Enum for other values")
-        ty = _with_cases("Enum", str, sorted(values), sorted(values))
+        ty = Type("Enum", str, members=sorted(values), names=sorted(values))
     elif len(cases) == 1:
         ty = type_of(cases[0], outer)
     else:
@@ -145,17 +144,10 @@ def _variant(hints: list[Any], outer: tuple[Any, ...]) -> Type:
 
     names = list(map(case_name, classes))
     if all(map(is_unit_case, classes)):
-        return _with_cases("Enum", tuple(classes), [cls() for cls in classes], names)
-    ty = _with_cases("Variant", None, classes, names)
+        return Type("Enum", tuple(classes), members=[cls() for cls in classes], names=names)
+    ty = Type("Variant", members=classes, names=names)
     for hint, cls in zip(hints, classes):
         # The payload is nothing, the only field `value`, or a record of the fields.
         payload = UNIT if is_unit_case(cls) else _record(hint, outer)
         ty.parts.append(payload.parts[0] if payload.members == ["value"] else payload)
     return ty
-
-
-def _with_cases(kind: str, cls: Any, members: list[Any], stored: list[str]) -> Type:
-    """A case keeps its stored name if WIT allows that, which includes `USD`."""
-    word = "(?:[a-z][a-z0-9]*|[A-Z][A-Z0-9]*)"
-    names = [it if re.fullmatch(f"{word}(-{word})*", it) else kebab_case(it) for it in stored]
-    return Type(kind, cls, members=members, names=[name.replace(" ", "-") for name in names])

@@ -36,6 +36,13 @@ _draws = 0
 # of the build, so each would repeat the same numbers in every call.
 _unseeded: dict[int, random.Random] = {}
 
+installed = ""
+"""The modules of the packages in requirements.txt, each between two newlines."""
+missed_imports: list[ModuleNotFoundError] = []
+"""The call's failed imports of such modules. A library may catch one, and skip part of its work."""
+# The modules that the build has looked for. If one is missing, the application expects that.
+_tried: set[str] = set()
+
 
 def begin_call() -> None:
     """Switches from the build to the call. The host undoes this after each call."""
@@ -153,9 +160,14 @@ class _LateImports:
 
     @staticmethod
     def find_spec(name: str, _path: Any = None, _target: Any = None) -> None:
-        if _in_call:
-            remedy = f"add `import {name}` at the top of app.py"
-            raise ModuleNotFoundError(f"{name} was not imported by the build: {remedy}", name=name)
+        if not _in_call:
+            _tried.add(name)
+            return
+        remedy = f"add `import {name}` at the top of app.py"
+        error = ModuleNotFoundError(f"{name} was not imported by the build: {remedy}", name=name)
+        if name not in _tried and f"\n{name}\n" in installed:
+            missed_imports.append(error)
+        raise error
 
 
 def _refuse(operation: str, *args: Any, **_named: Any) -> None:

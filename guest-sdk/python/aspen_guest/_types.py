@@ -39,7 +39,7 @@ class Type:
     parts: "list[Type]" = field(default_factory=list)
     members: list[Any] = field(default_factory=list)
     names: list[str] = field(default_factory=list)
-    """The WIT name of each member."""
+    """The name of each member in the function's signature."""
     name: str | None = None
     """The name that a derived type should have in WIT."""
 

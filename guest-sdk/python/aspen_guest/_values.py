@@ -83,7 +83,7 @@ def _has_type(cls: type, ty: Type) -> bool:
     if ty.kind == "Record" and getattr(cls, "__dataclass_fields__", {}).keys() == set(ty.members):
         # A table's row can stand for a record of hand-written WIT.
         return True
-    return issubclass(cls, ty.cls) or ty.cls is float and cls is int
+    return issubclass(cls, ty.cls) or ty.cls in (float, Decimal) and cls is int
 
 
 def _class_name(ty: Type) -> str:
@@ -120,7 +120,8 @@ def _check_scalars(ty: Type, values: list[Any], path: str) -> None:
         if min(values) < _EARLIEST or max(values) > _LATEST:
             raise OverflowError(f"{path} is outside the years 1 to 9999 in UTC")
     elif kind == "Decimal":
-        _check_decimals(values, path)
+        # The sum of no decimals is the integer 0.
+        _check_decimals(list(map(Decimal, values)), path)
     elif kind == "F32" or kind == "F64" and int in map(type, values):
         for value in values:
             if kind == "F32" and _F32_OVERFLOW <= abs(float(value)) < float("inf"):
@@ -230,6 +231,9 @@ def _lower_exact(ty: Type, values: list[Any]) -> list[Any]:
     plain: Any = map(str, values)
     if ty.kind == "Timestamp":
         plain = map(floordiv, map(sub, values, repeat(EPOCH)), repeat(MICROSECOND))
+    elif ty.kind == "Uuid":
+        # `str` is interpreted code, and the host needs no hyphens.
+        plain = map("%032x".__mod__, map(attrgetter("int"), values))
     return list(map(tuple.__new__, repeat(_CARRIERS[ty.kind]), zip(plain)))
 
 

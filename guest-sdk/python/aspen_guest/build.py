@@ -5,6 +5,7 @@ The compiler lives in `.venv`. The packages of `requirements.txt` live in
 gets those packages and no others. Prints the path of the component. Also writes to `build`:
 
     tables.jsonl   the schemas, if the app declares tables
+    modules.txt    the modules of those packages
     derived.wit    the WIT of the decorated functions, unless the project has a directory `wit`
 """
 
@@ -39,6 +40,7 @@ def main() -> None:
     (BUILD / "functions.json").write_text(functions, encoding="utf-8")
     install_compiler()
     install_packages()
+    list_modules()
     has_wit = (ROOT / "wit").is_dir()
     DERIVED.unlink(missing_ok=True)
     if not has_wit:
@@ -140,6 +142,16 @@ def install_packages() -> None:
         print("installing requirements.txt", file=sys.stderr)
         run(*PIP, "--no-compile", "--target", packages, "--requirement", "requirements.txt")
     stamp.write_text(text)
+
+
+def list_modules() -> None:
+    """Writes the names of the installed modules, by which a call detects a missing import."""
+    packages = BUILD / "lib/site-packages"
+    names = []
+    for file in sorted(packages.rglob("*.py")):
+        name = ".".join(file.relative_to(packages).with_suffix("").parts)
+        names.append(name.removesuffix(".__init__"))
+    (BUILD / "modules.txt").write_text("\n".join(["", *names, ""]), encoding="utf-8")
 
 
 def requirements(file: Path, seen: set[Path]) -> list[str]:

@@ -18,6 +18,7 @@ Declare tables and indexes at the top level of a module, so that the build finds
 import itertools
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from decimal import Decimal
 from operator import call
 from typing import Annotated, Any, Generic, Self, TypeVar, get_type_hints
@@ -124,7 +125,7 @@ class Table(Generic[Row]):
             if not hints:
                 raise TypeError("annotate the parameter of `migrate` with the previous dataclass")
             self._previous, self._migrate = RowType(hints[0]), migrate
-            self._former = self._row.defaulted_fields_in(self._previous, renamed_from or {})
+            self._renamed_from = renamed_from or {}
             self._schema["previous"] = {"export": "aspen-migrate", "fields": self._previous.schema}
         _declared.append(self)
 
@@ -230,11 +231,12 @@ class Table(Generic[Row]):
     def _old(self, found: dict[str, Any], fields: Sequence[str] | None) -> Any:
         old = self._previous.load(*found["previous"])
         # A default in place of a forgotten argument would erase the value in every row.
-        kept = []
-        for field, former in self._former.items():
-            if getattr(old, former) is not None or not self._row.fills_none(field):
-                kept.append(field)
-        with self._row.requiring(kept):
+        required: dict[RowType[Any], dict[str, None]] = {}
+        for record, field in self._row.required_in_migration(old, self._renamed_from):
+            required.setdefault(record, {})[field] = None
+        with ExitStack() as stack:
+            for record, names in required.items():
+                stack.enter_context(record.requiring(list(names)))
             row = self._migrate(old)
         return row if fields is None else tuple(getattr(row, field) for field in fields)
 

@@ -19,7 +19,8 @@ import { declarations, deriveWit, fromWit, witName } from './wit.mjs';
 /** The web APIs that QuickJS lacks. A bundle includes one only if it mentions its name. */
 const POLYFILLS = [
   [/\bURL(SearchParams)?\b/, 'core-js/stable/url'],
-  [/\bstructuredClone\b/, 'core-js/stable/structured-clone'],
+  // The entry in `stable` would also replace Map and Set with slower wrappers.
+  [/\bstructuredClone\b/, 'core-js/modules/web.structured-clone.js'],
 ];
 
 /** A failure whose message has already been printed. */

@@ -75,7 +75,10 @@ function wrap({ params, result }: Signature, work: Work): () => void {
     const args: any = native.takeArguments(paramsLayout);
     let val;
     try {
-      val = native.settle(isDeclared ? work(args) : work(...args));
+      const returned: any = isDeclared ? work(args) : work(...args);
+      // The engine waits only for native promises.
+      const isThenable = typeof returned?.then === 'function';
+      val = native.settle(isThenable ? Promise.resolve(returned) : returned);
     } catch (caught) {
       const isMessage = caught instanceof TableError && err?.type?.kind === 'string';
       const thrown = isMessage ? caught.message : caught;

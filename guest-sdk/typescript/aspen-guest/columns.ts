@@ -3,7 +3,8 @@
 // `t.u32.default(0)` declares a table's field with a default, which must be a scalar, `[]` or `{}`.
 // `t.record({...}).named('order')` names a type in generated clients.
 import { Column, RowCodec, type Shape, convert } from './rows.ts';
-import { type Type, checked, kebabCase, memberOf, optionOf, typeOf } from './types.ts';
+import { type Type, caseOf, checkOmittedPayload, checked, kebabCase } from './types.ts';
+import { memberOf, optionOf, typeOf } from './types.ts';
 import { isPlain, refuse } from './values.ts';
 
 type Values<Items extends Column[]> = { [At in keyof Items]: Items[At]['value'] };
@@ -77,7 +78,7 @@ export function option<Value>(some: Column<Value>): Column<Value | undefined> {
 
 /** An array. */
 export function list<Value>(item: Column<Value>): Column<Value[]> {
-  const write = (items: unknown) => (Array.isArray(items) ? items.map(item.write!) : items);
+  const write = (items: unknown) => (Array.isArray(items) ? Array.from(items, item.write!) : items);
   return new Column(typeOf('list', item.type), item.write && write);
 }
 
@@ -105,7 +106,7 @@ export function record<F extends Record<string, Column>>(fields: F): Column<Shap
 
 /** One of the given strings: `t.enum('held', 'paid')`. Indexes sort the cases by name. */
 function enumeration<const Names extends string[]>(...names: Names): Column<Names[number]> {
-  return new Column({ kind: 'enum', members: names.map((name) => memberOf(name, null)) });
+  return new Column({ kind: 'enum', members: names.map((name) => caseOf(name, null)) });
 }
 
 export { enumeration as enum };
@@ -127,11 +128,12 @@ export function flags<const Names extends string[]>(...names: Names): Column<Fla
 export function variant<C extends Record<string, Column | null>>(cases: C): Column<Case<C>> {
   const payloads = new Map(Object.entries(cases));
   const expected = `expected { tag, val } with one of the tags ${Object.keys(cases).join(', ')}`;
-  const members = [...payloads].map(([tag, payload]) => memberOf(tag, payload && payload.type));
+  const members = [...payloads].map(([tag, payload]) => caseOf(tag, payload && payload.type));
   return new Column({ kind: 'variant', members }, (value) => {
     const payload = payloads.get(value?.tag);
-    if (payload) return { [value.tag]: convert(payload.write, value.val) ?? null };
     if (payload === undefined) refuse(value, expected);
+    if (value.val === undefined) checkOmittedPayload(value);
+    if (payload) return { [value.tag]: convert(payload.write, value.val) ?? null };
     return value.val === undefined ? value.tag : refuse(value, 'this case has no payload');
   });
 }

@@ -13,5 +13,5 @@ export { Key, parts } from './keys.ts';
 export type { Part } from './keys.ts';
 export * as store from './store.ts';
 export { TableError, table } from './tables.ts';
-export type { Bounds, Groups, RowOf, Select, Table } from './tables.ts';
+export type { Bounds, Groups, Projected, RowOf, Select, Table } from './tables.ts';
 export * as timers from './timers.ts';

@@ -28,9 +28,11 @@ export function decodeJson(bytes: Uint8Array): unknown {
   return MAY_BE_INEXACT.test(text) ? JSON.parse(text, exactNumber) : JSON.parse(text);
 }
 
-function exactNumber(_key: string, value: unknown, context?: { source: string }): unknown {
+function exactNumber(_key: string, value: unknown, context?: { source?: string }): unknown {
   if (typeof value !== 'number' || Math.abs(value) <= SAFE_MAX) return value;
   const { source } = context!;
+  // QuickJS omits the source in this case.
+  if (source === undefined) throw new SyntaxError('an object has a duplicate key');
   if (!/[.eE]/.test(source)) return BigInt(source);
   if (!Number.isFinite(value)) throw new RangeError(`${source} does not fit a 64-bit float`);
   return value;

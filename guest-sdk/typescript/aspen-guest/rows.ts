@@ -4,7 +4,8 @@
 // for far less fuel.
 import { native } from './native.ts';
 import { encodeRow } from './record.ts';
-import { type Type, innerOf, memberOf, snakeCase } from './types.ts';
+import { type Type, asStored, checkedAt, hasFields, innerOf, memberOf } from './types.ts';
+import { refuseInherited, snakeCase } from './types.ts';
 import { refuse, within } from './values.ts';
 
 /** A conversion. It is `undefined` if values need none, which saves a function call per field. */
@@ -77,6 +78,8 @@ export class RowCodec {
     this.#fields = fields;
 
     if (this.names.includes('__proto__')) throw new TypeError('a field cannot be named __proto__');
+    for (const [name, field] of Object.entries(fields))
+      if (name in Object.prototype && !(field instanceof Column)) refuseInherited(name);
     if (new Set(this.names.map(snakeCase)).size < this.names.length)
       throw new TypeError(`two of the fields ${this.names.join(', ')} are the same in snake case`);
     const member = (name: string, at: number) =>
@@ -110,13 +113,9 @@ export class RowCodec {
       const name = this.names[at]!;
       const { type } = this.columns[at]!;
       const isOption = type.kind === 'option';
-      const given = row[name] ?? undefined;
-      const preset: any = isOption && name in row ? undefined : this.#fields[name]!.value;
-      // Rows must not share a mutable default.
-      const copy = typeof preset === 'object' ? (preset.slice?.() ?? { ...preset }) : preset;
-      const { kind } = isOption ? innerOf(type) : type;
-      const isWide = kind === 'u64' || kind === 's64';
-      return [name, isWide && given !== undefined ? BigInt(given) : (given ?? copy)];
+      const preset = isOption && name in row ? undefined : this.#fields[name]!.value;
+      // This also copies the value, so rows do not share a mutable default.
+      return [name, asStored(type, checkedAt(name, type, row[name] ?? preset))];
     });
     return Object.fromEntries(entries);
   }
@@ -152,11 +151,49 @@ export class RowCodec {
   #isOmitted(row: object, at: number, known: string[]): boolean {
     const name = this.names[at]!;
     if (name in row) return this.columns[at]!.type.kind !== 'option';
+    if (!hasFields(row)) refuse(row, 'expected an object with fields');
     // As in a WIT record, an omitted field together with a surplus one suggests a typo.
     for (const key in row) {
       if (!known.includes(key)) refuse(row, `it has the unknown field ${key} and no ${name}`);
     }
     return true;
+  }
+}
+
+/**
+ * Throws if a migration's result lacks a field, at any depth, in which the old value has something.
+ * The type check accepts the omission of an option or a default, which would erase that.
+ */
+export function checkNothingOmitted(type: Type, value: any, old: any, path: string): void {
+  if (typeof value !== 'object' || typeof old !== 'object' || !value || !old) return;
+  switch (type.kind) {
+    case 'option':
+      return checkNothingOmitted(innerOf(type), value, old, path);
+    case 'variant': {
+      const payload = type.members.find(({ key }) => key === value.tag)?.type;
+      if (payload && value.tag === old.tag) checkNothingOmitted(payload, value.val, old.val, path);
+      return;
+    }
+    case 'list':
+    case 'map':
+    case 'tuple':
+      // If the migration has added or removed items, they no longer correspond.
+      if (value.length !== old.length && type.kind !== 'map') return;
+      for (const key of Object.keys(value)) {
+        const item = type.kind === 'tuple' ? type.members[Number(key)]!.type! : innerOf(type);
+        const inner = type.kind === 'map' ? innerOf(item) : item;
+        checkNothingOmitted(inner, value[key], old[key], `${path}[${key}]`);
+      }
+      return;
+    case 'record':
+      for (const { key, type: field } of type.members) {
+        if (key in value) {
+          checkNothingOmitted(field!, value[key], old[key], `${path}.${key}`);
+        } else if (old[key] !== undefined) {
+          const remedy = `return its old value, or ${key}: undefined to discard that`;
+          refuse(value, `migrate has omitted ${path}.${key}; ${remedy}`);
+        }
+      }
   }
 }
 

@@ -6,6 +6,7 @@
 import { type Layout, native } from './native.ts';
 import { encodeItem } from './record.ts';
 import { type Column, type Defaulted, type Fields, RowCodec, type Shape } from './rows.ts';
+import { checkNothingOmitted } from './rows.ts';
 import { type Signature, type Type, innerOf, memberOf, optionOf } from './types.ts';
 import { snakeCase, typeOf } from './types.ts';
 import { Refusal, refuse, within } from './values.ts';
@@ -133,7 +134,15 @@ export interface Index<Field> {
 }
 
 /** The type of a table's rows: `RowOf<typeof bookings>`. */
-export type RowOf<T extends { update(row: never): void }> = Parameters<T['update']>[0];
+export type RowOf<T extends { row: Column }> = T['row']['value'];
+
+declare const partial: unique symbol;
+
+/** Some fields of a row. It cannot be written back, which would erase the other options. */
+export type Projected<Row, Name extends keyof Row> = Pick<Row, Name> &
+  ([keyof Row] extends [Name] ? unknown : { readonly [partial]?: 'only some fields were read' });
+
+type Whole<Row> = Row & { readonly [partial]?: never };
 
 /**
  * A rejected operation. If it is not caught, the call's writes are discarded: a function whose
@@ -179,7 +188,7 @@ export class Table<Row, NewRow, Key extends unknown[]> {
   getFields<Name extends keyof Row>(
     keys: readonly Readonly<Key>[],
     ...fields: Name[]
-  ): (Pick<Row, Name> | undefined)[] {
+  ): (Projected<Row, Name> | undefined)[] {
     return this.#source.getMany(keys, this.#source.positions(fields));
   }
 
@@ -192,12 +201,12 @@ export class Table<Row, NewRow, Key extends unknown[]> {
    * Replaces the row with the same primary key. Throws `not-found` if there is none. Defaults do
    * not apply: an omitted option is empty, and any other omitted field is `invalid`.
    */
-  update(row: Row): void {
+  update(row: Whole<Row>): void {
     this.#source.write(UPDATE, row);
   }
 
   /** Adds a row, or replaces the row with the same primary key. */
-  upsert(row: NewRow): void {
+  upsert(row: Whole<NewRow>): void {
     this.#source.write(UPSERT, row);
   }
 
@@ -247,7 +256,7 @@ export class Select<Row, Field = never> {
   }
 
   /** Reads only these fields of each row, which costs less fuel. */
-  fields<Name extends keyof Row>(...fields: Name[]): Select<Pick<Row, Name>, Field> {
+  fields<Name extends keyof Row>(...fields: Name[]): Select<Projected<Row, Name>, Field> {
     return new Select({ ...this.#query, positions: this.#query.source.positions(fields) });
   }
 
@@ -467,11 +476,13 @@ class Source {
     try {
       const values = this.codec.write(row, true, this.#known);
       // The type check accepts the omission of an option or a default, which would erase a value.
-      for (const name of this.codec.names) {
-        if (name in row) continue;
+      for (const { key: name, type } of this.codec.type.members) {
         const former = this.#renamed.get(name) as string | undefined;
         const source = [name, former].find((field) => field && old[field] !== undefined);
-        if (source) {
+        if (!source) continue;
+        if (name in row) {
+          checkNothingOmitted(type!, row[name], old[source], name);
+        } else {
           const remedy = `return ${name}: old.${source}, or ${name}: undefined to discard the value`;
           refuse(row, `migrate has omitted ${name}; ${remedy}`);
         }

@@ -11,8 +11,8 @@ import { isPlain, milliseconds, refuse } from './values.ts';
 /**
  * Creates or replaces a timer that calls the export `target` at `atMs`, in Unix milliseconds. With
  * `everyMs` (at least 1,000), the timer repeats. The current call faults if the export does not
- * exist, is cross-shard, or would not accept `args`, which are in the order of its parameters.
- * Options at the end may be omitted.
+ * exist, or would not accept `args`, which are in the order of its parameters. Options at the end
+ * may be omitted.
  */
 export function set(
   name: Bytes,
@@ -41,7 +41,9 @@ function plain(value: unknown): unknown {
   if (Array.isArray(value) || ArrayBuffer.isView(value))
     return Array.from(value as ArrayLike<unknown>, plain);
   if (!isPlain(value)) return value;
-  const fields: Record<string, unknown> = { tag: undefined };
-  for (const name in value) if (value[name] !== undefined) fields[name] = plain(value[name]);
+  // The object may be a map, whose keys include `__proto__` and those with an undefined value.
+  const fields: Record<string, unknown> = Object.create(null);
+  fields.tag = undefined;
+  for (const name in value) fields[name] = plain(value[name]);
   return fields;
 }

@@ -30,7 +30,7 @@ export interface Type {
 export interface Member {
   /** The name in JavaScript. */
   key: string;
-  /** The name in WIT. */
+  /** The name in the function's signature. */
   name: string;
   /** The name in a table's schema. */
   stored: string;
@@ -74,7 +74,19 @@ export function typeOf(kind: Type['kind'], ...items: Type[]): Type {
 }
 
 export function memberOf(key: string, type: Type | null, stored = key): Member {
+  // An omitted value would be read from the prototype.
+  if (key in Object.prototype && (type === null || type.kind === 'option')) refuseInherited(key);
   return { key, name: kebabCase(key), stored, type };
+}
+
+export function refuseInherited(key: string): never {
+  const remedy = `write ${key[0]!.toUpperCase()}${key.slice(1)}, which clients see in the same way`;
+  throw new TypeError(`${key} cannot be optional, because every object inherits it; ${remedy}`);
+}
+
+/** Returns a case of an enum or a variant. Tables and clients see its name unchanged. */
+export function caseOf(name: string, payload: Type | null): Member {
+  return { key: name, name, stored: name, type: payload };
 }
 
 export function optionOf(some: Type): Type {
@@ -135,6 +147,41 @@ export function checked(type: Type, value: unknown): unknown {
   }
 }
 
+/** Returns a checked value as a table would return it after storing it. */
+export function asStored(type: Type, value: any): unknown {
+  const { kind, members, digits } = type;
+  switch (kind) {
+    case 'f32':
+      return Math.fround(value);
+    case 'uuid':
+      return value.toLowerCase();
+    case 'decimal': {
+      if (!digits) return value;
+      const [whole, fraction = ''] = value.split('.');
+      const scaled = fraction.replace(/0+$/, '').padEnd(digits[1], '0');
+      return scaled ? `${whole}.${scaled}` : whole;
+    }
+    case 'option':
+      return value === undefined ? undefined : asStored(innerOf(type), value);
+    case 'list':
+      return value.map((item: unknown) => asStored(innerOf(type), item));
+    case 'tuple':
+      return members.map((member, at) => asStored(member.type!, value[at]));
+    case 'map':
+      return Object.fromEntries(asStored({ ...type, kind: 'list' }, Object.entries(value)) as []);
+    case 'record':
+      return Object.fromEntries(members.map(({ key, type }) => [key, asStored(type!, value[key])]));
+    case 'flags':
+      return Object.fromEntries(members.map(({ key }) => [key, value[key] === true]));
+    case 'variant': {
+      const payload = members.find(({ key }) => key === value.tag)!.type;
+      return payload ? { tag: value.tag, val: asStored(payload, value.val) } : value;
+    }
+    default:
+      return value;
+  }
+}
+
 /** Like `checked`, for the part of a value that error messages call `step`. */
 export function checkedAt(step: string | number, type: Type, value: unknown): unknown {
   try {
@@ -166,22 +213,25 @@ function checkedRecord(fields: Member[], value: any): unknown {
   return copy;
 }
 
-/** Promises, errors and iterables have no fields, so they would pass for a record of options. */
-function hasFields(value: unknown): boolean {
-  if (typeof value !== 'object' || value === null) return false;
-  return !(value instanceof Promise || value instanceof Error || Symbol.iterator in value);
+/** Promises, dates and iterables have no fields, so they would pass for a record of options. */
+export function hasFields(value: unknown): boolean {
+  if (Object.prototype.toString.call(value) !== '[object Object]') return false;
+  return !(Symbol.iterator in (value as object));
 }
 
 function checkedCase(cases: Member[], value: unknown): Tagged {
   const { tag, val } = (value ?? {}) as Tagged;
   const found = cases.find(({ key }) => key === tag);
   if (!found) refuse(value, `expected { tag, val } with one of the tags ${keysOf(cases)}`);
-  if (val === undefined) {
-    const surplus = Object.keys(value as object).find((key) => key !== 'tag' && key !== 'val');
-    if (surplus) refuse(value, `it has the unknown field ${surplus} and is missing val`);
-  }
+  if (val === undefined) checkOmittedPayload(value as object);
   if (found.type) return { tag, val: checkedAt(tag, found.type, val) };
   return val === undefined ? { tag } : refuse(val, 'this case has no payload', tag);
+}
+
+/** A case without `val` but with another field suggests a typo. */
+export function checkOmittedPayload(value: object): void {
+  const surplus = Object.keys(value).find((key) => key !== 'tag' && key !== 'val');
+  if (surplus) refuse(value, `it has the unknown field ${surplus} and is missing val`);
 }
 
 function checkedFlags(flags: Member[], value: any): unknown {

@@ -15,6 +15,9 @@ const EXACT_TYPES = {
   uuid: 'uuid-text: string',
 };
 
+const KEBAB_CASE = /^[a-z][a-z0-9]*(-[a-z0-9]+)*$/;
+const ESCAPE = 'utf8-x';
+
 const BIGINTS = ['u64', 's64', 'timestamp'];
 const STRINGS = ['char', 'string', 'decimal', 'uuid'];
 
@@ -85,9 +88,11 @@ class Definitions {
     const wanted = type.name === undefined ? use : witName(type.name);
     const lines = type.members.map((member) => {
       if (type.kind === 'record') return this.field(member, wanted, place);
-      const name = identifier(member.name, `${place}.${member.key}`);
-      if (!member.type) return name;
-      return `${name}(${this.reference(member.type, `${wanted}-${member.name}`, place)})`;
+      if (type.kind === 'flags') return identifier(member.name, `${place}.${member.key}`);
+      const label = caseLabel(member.name);
+      if (!member.type) return label;
+      const payload = witName(`${wanted}-${member.name}`);
+      return `${label}(${this.reference(member.type, payload, place)})`;
     });
     const body = lines.map((line) => `        ${line},\n`).join('');
     const content = `${type.kind} ${type.name} ${body}`;
@@ -107,8 +112,14 @@ export function witName(name) {
   return words.replace(/[^a-z0-9]+/g, '-').replace(/^-|-$/g, '');
 }
 
+/** Escapes a name that is not in kebab case. The host restores it; see Aspen's `aspen.wit`. */
+function caseLabel(name) {
+  if (KEBAB_CASE.test(name) && !name.startsWith(ESCAPE)) return identifier(name);
+  return ESCAPE + Buffer.from(name).toString('hex');
+}
+
 function identifier(name, place) {
-  if (!/^([a-z][a-z0-9]*)(-[a-z0-9]+)*$/.test(name)) {
+  if (!KEBAB_CASE.test(name)) {
     throw new Error(
       `${place} cannot be part of an exported function: a name must start with a letter, and have ` +
         'only ASCII letters, digits, and single separators between words',
@@ -198,7 +209,7 @@ function typeScript({ kind, members }, isResult) {
     case 'option':
       return `${types[1]} | undefined${isResult ? ' | null | void' : ''}`;
     case 'enum':
-      return isResult ? 'string' : members.map(({ key }) => `'${key}'`).join(' | ');
+      return isResult ? 'string' : members.map(({ key }) => JSON.stringify(key)).join(' | ');
     case 'flags':
       return `{ ${members.map(({ key }) => `${key}${isResult ? '?' : ''}: boolean`).join('; ')} }`;
     case 'record': {
@@ -210,7 +221,7 @@ function typeScript({ kind, members }, isResult) {
     case 'result':
     case 'nested-option': {
       // It also infers `string` for a tag, and for a case of an enum.
-      const tag = (key) => (isResult ? 'string' : `'${key}'`);
+      const tag = (key) => (isResult ? 'string' : JSON.stringify(key));
       const payload = (at) => (types[at] ? `; val: ${types[at]}` : '');
       return members.map(({ key }, at) => `{ tag: ${tag(key)}${payload(at)} }`).join(' | ');
     }

@@ -5,14 +5,15 @@
 //! Guarantees that [`parse_args`] can parse the output of [`text`] for every type, and that errors
 //! name the argument, the field and the expected type.
 //!
-//! There are two other deviations from WAVE: a `list<u8>` may be written as a quoted string, and an
+//! There are other deviations from WAVE. A `list<u8>` may be written as a quoted string, and an
 //! out-of-range float is an error instead of infinity. Decimals, timestamps and UUIDs are strings.
+//! So is a case whose name WAVE does not allow: `"2xl"`, or `("giftCard", 7)` with a payload.
 
 mod read;
 mod print;
 
 use aspen_core::error_text::debug_is_text;
-use aspen_core::function::{Field, FunctionSignature, Type};
+use aspen_core::function::{Field, FunctionSignature, Type, is_label};
 use aspen_core::val::Val;
 use snafu::{Snafu, ensure};
 
@@ -27,16 +28,19 @@ pub struct WaveError {
 
 debug_is_text!(WaveError);
 
-/// Parses a function's arguments from strings.
+/// Parses a function's arguments from strings. Options at the end may be omitted.
 pub fn parse_args(
     function: &FunctionSignature,
     texts: &[impl AsRef<str>],
 ) -> Result<Vec<Val>, WaveError> {
-    let expected = function.params.len();
     let found = texts.len();
     let message = || format!("wrong number of arguments ({found} given) for {function}");
-    ensure!(expected == found, WaveSnafu { message: message() });
-    function.params.iter().zip(texts).map(|(field, text)| parse(field, text.as_ref())).collect()
+    ensure!(function.accepts_count(found), WaveSnafu { message: message() });
+    let mut vals = vec![Val::Option(None); function.params.len()];
+    for (at, text) in texts.iter().enumerate() {
+        vals[at] = parse(&function.params[at], text.as_ref())?;
+    }
+    Ok(vals)
 }
 
 fn parse(Field { name, ty }: &Field, text: &str) -> Result<Val, WaveError> {
@@ -54,6 +58,7 @@ fn parse_wave(name: &str, ty: &Type, text: &str) -> Result<Val, WaveError> {
 pub fn text(val: &Val) -> String {
     match val {
         Val::String(text) => text.clone(),
+        Val::Enum(case) if !is_label(case) => case.clone(),
         Val::Decimal(_) | Val::Timestamp(_) | Val::Uuid(_) => print(val).trim_matches('"').into(),
         val => print(val),
     }
@@ -110,6 +115,16 @@ mod tests {
                 }),
             ]
         })
+    }
+
+    /// Cases whose names WAVE does not allow.
+    fn quoted_type() -> impl Strategy<Value = Type> {
+        let names = ["in_progress", "2xl", "giftCard", "", "a \"b\"", "none", "none(", "é"];
+        let enumeration = Type::Enum(names.map(String::from).into());
+        let payloads = [None, Some(enumeration.clone())].into_iter().cycle();
+        let variant = Type::Variant(names.map(String::from).into_iter().zip(payloads).collect());
+        let inner = select(vec![enumeration, variant]);
+        prop_oneof![inner.clone(), inner.prop_map(|ty| Type::Option(Box::new(ty)))]
     }
 
     fn exact_type() -> impl Strategy<Value = Type> {
@@ -192,7 +207,7 @@ mod tests {
     proptest! {
         #[test]
         fn value_round_trips_through_text(
-            (ty, val) in prop_oneof![any_type(), exact_type()]
+            (ty, val) in prop_oneof![any_type(), exact_type(), quoted_type()]
                 .prop_flat_map(|ty| (Just(ty.clone()), any_val(&ty)))
         ) {
             let printed = text(&val);
@@ -266,6 +281,9 @@ mod tests {
         check(low(), "low(1000)", "case low: expected s8, found 1000");
         check(low(), "no(1)", "case no has no payload");
         check(Type::U8, "300", "expected u8, found 300");
+        let hint = "field names are in kebab case, and a case such as in_progress needs quotes";
+        check(record(), "{unitPrice: 1}", &format!("unexpected token at offset 5; {hint}"));
+        check(record(), "{price: in_kind}", &format!("invalid token at offset 10; {hint}"));
         check(Type::U8, "1 2", "trailing characters after value at offset 2");
         check(Type::U8, "", "unexpected end of input at offset 0");
         check(Type::Bool, "yes", "expected true or false, found yes");

@@ -79,9 +79,9 @@ pub const NAME_BYTES_MAX: usize = 64;
 pub const COMPONENT_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum size of a large component (one above [`COMPONENT_BYTES_MAX`]), such as an interpreter
-/// bundled with its program. A Python component is about 18 MB. Large components are uploaded in
-/// parts.
-pub const LARGE_COMPONENT_BYTES_MAX: usize = 24 << 20;
+/// bundled with its program. A Python component is about 16 MB, or 27 MB with eight common
+/// packages. Large components are uploaded in parts.
+pub const LARGE_COMPONENT_BYTES_MAX: usize = 40 << 20;
 
 /// Maximum total size of the large components, which each replica stores on its disk. This is
 /// enough for over 100 in Python.
@@ -122,16 +122,12 @@ pub const VAL_DEPTH_MAX: usize = 32;
 /// Maximum number of values in one encoded argument list. Each element of a list counts as a value.
 pub const VAL_NODES_MAX: usize = 1 << 16;
 
-/// Maximum fuel per call. An administrator can change it for an alias. Ordinary code uses it in
-/// less than 100 ms; code that only misses the CPU cache can take five times as long.
-pub const CALL_FUEL_MAX: u64 = 100_000_000;
+/// Maximum fuel per call. An administrator can change it for an alias. Ordinary code in any
+/// language uses it in about 50 ms; code that only misses the CPU cache can take seconds.
+pub const CALL_FUEL_MAX: u64 = 1_000_000_000;
 
 /// Maximum linear memory per call. Touching all of it costs about 6 ms in page faults.
 pub const GUEST_MEMORY_BYTES_MAX: usize = 16 << 20;
-
-/// Maximum fuel per call for a large component. An interpreter uses a hundred times as much fuel
-/// as compiled code for the same work.
-pub const LARGE_CALL_FUEL_MAX: u64 = 500_000_000;
 
 /// The highest fuel limit that an administrator can give an alias. An infinite loop then blocks its
 /// shard for a few seconds.

@@ -11,6 +11,7 @@
 
 use aspen_core::function::{CallEnd, CallInput, CallResult, GuestFault};
 use aspen_core::ids::Fuel;
+use aspen_core::limits::CALL_FUEL_MAX;
 use aspen_core::refusal::Refusal;
 use aspen_core::val::encode_vals;
 use aspen_core::view::{HostError, View};
@@ -55,7 +56,7 @@ pub(crate) fn run(
     let (store, kept) = take_store(slot, data);
 
     // A quantum lets the scheduler preempt the call before it reaches its limit.
-    let limit = input.fuel_limit.map_or(limits.fuel, Fuel::get);
+    let limit = input.fuel_limit.map_or(CALL_FUEL_MAX, Fuel::get);
     let fuel = input.quantum.map_or(limit, Fuel::get).min(limit);
     let memory_bytes = FREE_MEMORY_BYTES;
     let mut call = Call {

@@ -187,6 +187,36 @@ fn functions_results_keep_their_shape() {
 }
 
 #[test]
+fn functions_escaped_cases_have_their_original_names() {
+    // Returns the case that follows its argument.
+    let component = wasm(
+        r#"(component
+            (type $e (enum "small" "utf8-x32786c" "utf8-x" "utf8-x7"))
+            (export $size "size" (type $e))
+            (type $v (variant (case "utf8-x41") (case "a") (case "utf8-x5f") (case "b")))
+            (export $mark "mark" (type $v))
+            (core module $m (func (export "f") (param i32) (result i32)
+                (i32.add (local.get 0) (i32.const 1))))
+            (core instance $i (instantiate $m))
+            (func (export "next-size") (param "x" $size) (result $size)
+                (canon lift (core func $i "f")))
+            (func (export "next-mark") (param "x" $mark) (result $mark)
+                (canon lift (core func $i "f"))))"#,
+    );
+    let mut shard = Shard::new();
+    let component = shard.upload(&component);
+    let sizes = ["small", "2xl", "", "utf8-x7"].map(|name| Val::Enum(name.into()));
+    let marks = ["A", "a", "_", "b"].map(|name| Val::Variant(name.into(), None));
+    for (function, cases) in [("next-size", sizes), ("next-mark", marks)] {
+        for pair in cases.windows(2) {
+            assert_eq!(shard.call(component, function, &pair[..1]).end, returned(&pair[1..]));
+        }
+    }
+    let escaped = shard.call(component, "next-size", &[Val::Enum("utf8-x32786c".into())]);
+    assert!(matches!(escaped.end, CallEnd::Refused(_)));
+}
+
+#[test]
 fn functions_unknown_names_are_rejected() {
     let mut shard = Shard::new();
     let hash = shard.upload(&plain(r#"(func (export "run"))"#));
@@ -290,7 +320,7 @@ fn functions_upload_check_reports_the_offending_item() {
     };
     has(b"hello", &["not a WebAssembly component", "aspen build"]);
     has(&wasm("(module)"), &["core WebAssembly module", "aspen build"]);
-    has(&vec![0; LARGE_COMPONENT_BYTES_MAX + 1], &["25165825 bytes", "limit is 25165824"]);
+    has(&vec![0; LARGE_COMPONENT_BYTES_MAX + 1], &["41943041 bytes", "limit is 41943040"]);
     has(&wasm("(component)"), &["exports no function"]);
     let wasi = r#"(component (import "wasi:random/random@0.2.0"
         (instance (export "get-random-u64" (func (result u64))))))"#;

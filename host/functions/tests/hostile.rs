@@ -3,9 +3,9 @@
 //! Every test requires identical results at both optimization levels, because a fault is an outcome
 //! and outcomes must match on every replica.
 
-use crate::guest::{Shard, assert_fault, plain, returned, typed, with_store};
+use crate::guest::{FUEL_LIMIT, Shard, assert_fault, plain, returned, typed, with_store};
 use aspen_core::function::{CallEnd, CallResult, GuestFault};
-use aspen_core::limits::{CALL_FUEL_MAX, TXN_OPS_MAX};
+use aspen_core::limits::TXN_OPS_MAX;
 use aspen_core::placement::ShardRouter;
 use aspen_core::val::Val;
 use bytes::Bytes;
@@ -301,7 +301,7 @@ fn functions_statics_do_not_leak_into_the_next_call() {
 fn functions_trap_consumes_all_fuel() {
     let result = run(&plain(r#"(func (export "run") unreachable)"#));
     assert!(matches!(result.end, CallEnd::Faulted(_)));
-    assert_eq!(result.fuel.get(), CALL_FUEL_MAX);
+    assert_eq!(result.fuel.get(), FUEL_LIMIT);
 }
 
 #[test]

@@ -3,8 +3,7 @@
 use crate::guest::{Shard, padded, plain, returned, typed, wasm};
 use aspen_core::function::{CallEnd, GuestFault};
 use aspen_core::limits::{
-    GUEST_MEMORY_BYTES_MAX, LARGE_CALL_FUEL_MAX, LARGE_COMPONENT_BYTES_MAX,
-    LARGE_GUEST_MEMORY_BYTES_MAX,
+    CALL_FUEL_MAX, GUEST_MEMORY_BYTES_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_GUEST_MEMORY_BYTES_MAX,
 };
 use aspen_core::val::Val;
 use aspen_functions::{Level, Options, check};
@@ -25,7 +24,7 @@ fn grows(pages: usize) -> Bytes {
 }
 
 #[test]
-fn class_determines_memory_and_fuel() {
+fn class_determines_memory() {
     let mut shard = Shard::new();
     let small = (GUEST_MEMORY_BYTES_MAX >> 16) - 1;
     let large = (LARGE_GUEST_MEMORY_BYTES_MAX >> 16) - 1;
@@ -35,10 +34,17 @@ fn class_determines_memory_and_fuel() {
     assert_eq!(grown(&mut shard, &grows(small + 1)), refused);
     assert_eq!(grown(&mut shard, &padded(&grows(large))), before);
     assert_eq!(grown(&mut shard, &padded(&grows(large + 1))), refused);
+}
+
+#[test]
+fn both_classes_have_the_same_default_fuel() {
+    let mut shard = Shard { fuel_limit: None, ..Shard::new() };
     let endless = plain(r#"(func (export "run") (loop (br 0)))"#);
-    let result = shard.run(&padded(&endless));
-    assert_eq!(result.end, CallEnd::Faulted(GuestFault::OutOfFuel));
-    assert_eq!(result.fuel.get(), LARGE_CALL_FUEL_MAX);
+    for component in [padded(&endless), endless] {
+        let result = shard.run(&component);
+        assert_eq!(result.end, CallEnd::Faulted(GuestFault::OutOfFuel));
+        assert_eq!(result.fuel.get(), CALL_FUEL_MAX);
+    }
 }
 
 #[test]
@@ -159,7 +165,7 @@ fn nested_component_may_only_declare_types() {
 fn large_class_limits_are_enforced() {
     let large = vec![0; LARGE_COMPONENT_BYTES_MAX + 1];
     let error = check(&large).unwrap_err().to_string();
-    assert_eq!(error, "component has 25165825 bytes; the limit is 25165824");
+    assert_eq!(error, "component has 41943041 bytes; the limit is 41943040");
     let body = |bytes: usize| {
         let nops = "nop ".repeat(bytes);
         plain(&format!(r#"(func (export "run") {nops})"#))

@@ -55,6 +55,10 @@ impl Shop {
     pub fn result(&self) -> typed::Call<Result_> {
         self.component.call("result")
     }
+
+    pub fn unusual(&self) -> typed::Call<Unusual> {
+        self.component.call("unusual")
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -133,6 +137,38 @@ aspen_client::wit! {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum UnusualCase0 {
+    InProgress,
+    X2xl,
+    A,
+    A4,
+    X,
+    ItS,
+}
+
+aspen_client::wit! {
+    enum UnusualCase0 = "unusual-case-0" {
+        InProgress = "in_progress",
+        X2xl = "2xl",
+        A = "A+",
+        A4 = "A-",
+        X = "",
+        ItS = "\"it's\"  \\",
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Unusual {
+    GiftCard(UnusualCase0),
+}
+
+aspen_client::wit! {
+    variant Unusual = "unusual" {
+        GiftCard(payload) = "giftCard",
+    }
+}
+
 aspen_client::wit! {
     functions SIGNATURES {
         "place-order: func(items: list<record { name: string, weight: f32 }>, payment: variant { \
@@ -141,5 +177,7 @@ aspen_client::wit! {
         "first: func() -> option<tuple<record { name: string, weight: f32 }, variant { cash, \
          card(record { number: string }) }>>",
         "result: func() -> variant { self, string(string) }",
+        "unusual: func() -> variant { \"giftCard\"(enum { \"in_progress\", \"2xl\", \"A+\", \
+         \"A-\", \"\", \"\\\"it\\'s\\\"  \\\\\" }) }",
     }
 }

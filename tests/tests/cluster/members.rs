@@ -220,7 +220,7 @@ async fn cluster_oversized_requests_are_refused_and_others_continue() {
     let component = vec![0; LARGE_COMPONENT_BYTES_MAX + 1];
     assert_eq!(
         message(client.functions().upload("big", component).await.unwrap_err()),
-        "component is 25165825 bytes; the limit is 25165824"
+        "component is 41943041 bytes; the limit is 41943040"
     );
     let write = |n: usize| {
         let key = Key::try_from(format!("k{n}").as_str()).unwrap();

@@ -15,6 +15,9 @@ use tokio::task::JoinSet;
 
 use crate::cluster::tenants::{tenant, until};
 
+/// The fuel limit of infinite loops. It is low, because the tests wait for many of them.
+const LOOP_FUEL: Option<u64> = Some(100_000_000);
+
 /// The number of infinite loops kept in flight.
 const LOOPS: u64 = 12;
 
@@ -77,12 +80,18 @@ async fn spin(client: Client, how: How, loops: Arc<Loops>) {
     }
 }
 
+/// Uploads the infinite loop `spin`.
+async fn upload_endless(client: &Client, alias: &str) {
+    client.functions().upload(alias, component("spin", "(loop (br 0))")).await.unwrap();
+    client.functions().set_fuel_limit(alias, LOOP_FUEL).await.unwrap();
+}
+
 /// Runs cheap calls sequentially while one client keeps infinite loops in flight.
 async fn check(how: How) {
     let cluster = Cluster::with_shards(3, 1, Timing::default()).await;
     let (client, bad) = (cluster.client().await, cluster.client().await);
     client.functions().upload("polite", component("nod", "")).await.unwrap();
-    bad.functions().upload("endless", component("spin", "(loop (br 0))")).await.unwrap();
+    upload_endless(&bad, "endless").await;
     ask(&client, how, "polite", "nod").await.unwrap();
 
     let loops = Arc::<Loops>::default();
@@ -165,9 +174,9 @@ async fn cluster_only_an_administrator_raises_the_fuel_limit_of_an_alias() {
         }
     };
     for alias in ["work", "other"] {
-        client.functions().upload(alias, counter(20_000_000)).await.unwrap();
+        client.functions().upload(alias, counter(200_000_000)).await.unwrap();
     }
-    let limit = Some(2_000_000_000);
+    let limit = Some(5_000_000_000);
     let denied = client.functions().set_fuel_limit("work", limit).await.unwrap_err();
     assert_eq!(denied.kind(), ErrorKind::PermissionDenied);
     let excessive = admin.functions().set_fuel_limit("work", Some(u64::MAX)).await.unwrap_err();
@@ -175,7 +184,7 @@ async fn cluster_only_an_administrator_raises_the_fuel_limit_of_an_alias() {
     admin.functions().set_fuel_limit("work", limit).await.unwrap();
     check("work", None).await;
     check("other", Some(GuestFault::OutOfFuel)).await;
-    client.functions().upload("work", counter(20_000_001)).await.unwrap();
+    client.functions().upload("work", counter(200_000_001)).await.unwrap();
     check("work", None).await;
     admin.functions().set_fuel_limit("work", None).await.unwrap();
     check("work", Some(GuestFault::OutOfFuel)).await;
@@ -190,6 +199,7 @@ async fn cluster_calls_that_become_loops_do_not_fill_the_log() {
     let client = cluster.client().await;
     let calls = || (0..CALLS).map(|_| ask(&client, How::Call, "work", "run"));
     client.functions().upload("work", component("run", "")).await.unwrap();
+    client.functions().set_fuel_limit("work", LOOP_FUEL).await.unwrap();
     futures::future::try_join_all(calls()).await.unwrap();
     client.functions().upload("work", component("run", "(loop (br 0))")).await.unwrap();
     let faults = async || {
@@ -254,7 +264,7 @@ async fn cluster_backlog_of_calls_does_not_block_the_writes_of_the_same_client()
     const CALLS: u64 = 2 * SESSION_WINDOW as u64;
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
-    client.functions().upload("endless", component("spin", "(loop (br 0))")).await.unwrap();
+    upload_endless(&client, "endless").await;
     client.functions().upload("polite", component("nod", "")).await.unwrap();
     let loops = Arc::<Loops>::default();
     let mut spinning = JoinSet::new();

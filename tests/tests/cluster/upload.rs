@@ -97,7 +97,7 @@ async fn cluster_bad_large_component_is_refused_by_the_leader() {
     assert!(matches!(error.reply(), Some(ErrorReply::BadComponent { .. })));
     let huge = vec![0; LARGE_COMPONENT_BYTES_MAX + 1];
     let error = client.functions().upload("bank", huge).await.unwrap_err().to_string();
-    assert_eq!(error, "component is 25165825 bytes; the limit is 25165824");
+    assert_eq!(error, "component is 41943041 bytes; the limit is 41943040");
     client.close().await;
     cluster.stop().await;
 }

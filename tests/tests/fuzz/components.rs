@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use aspen_core::function::{CallInput, Field, Functions, Type};
-use aspen_core::ids::{Caller, ComponentHash, ProfileId, ShardId, Timestamp};
+use aspen_core::ids::{Caller, ComponentHash, Fuel, ProfileId, ShardId, Timestamp};
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Model, State};
 use aspen_core::val::{Val, encode_vals};
@@ -88,7 +88,8 @@ fn compare_calls(reusing: &WasmFunctions, fresh: &WasmFunctions, bytes: &Bytes) 
             caller: Caller::LOCAL,
             principal: None,
             profile: ProfileId::FIRST,
-            fuel_limit: None,
+            // A mutation often makes a loop infinite.
+            fuel_limit: Some(Fuel::new(100_000_000)),
             quantum: None,
         };
         let [mut result, expected] = [reusing, fresh].map(|it| it.call(&model, &input).unwrap());

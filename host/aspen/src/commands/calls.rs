@@ -22,6 +22,7 @@ const ARGUMENTS_HELP: &str = r#"Arguments and results:
   Other types use WAVE (WebAssembly Value Encoding), where nested strings are quoted:
     7  -7  1.5  true  'x'  [1, 2]  (1, "two")  {name: "Ada", age: 36}  some(7)  none  ok("x")  err
     enum and variant: red  low(3)      flags: {read, write}      list<u8>: "text" or [1, 2]
+  A nested case whose name is not in kebab case is quoted: "in_progress", or ("giftCard", 7).
   `aspen function describe NAME` shows the types."#;
 
 /// `aspen call`

@@ -37,7 +37,7 @@ const UUID = /^([\da-f]{8})-?([\da-f]{4})-?([\da-f]{4})-?([\da-f]{4})-?([\da-f]{
 const utf8 = new TextDecoder('utf-8', { ignoreBOM: true });
 
 /**
- * Encodes the arguments of a function.
+ * Encodes the arguments of a function. Options at the end may be omitted.
  *
  * @param {Signature} signature
  * @param {readonly unknown[]} values
@@ -45,7 +45,8 @@ const utf8 = new TextDecoder('utf-8', { ignoreBOM: true });
  */
 export function encodeArguments({ name, params }, values) {
   if (!Array.isArray(values)) throw new TypeError(`the arguments to ${name} must be an array`);
-  if (values.length !== params.length) {
+  const omitted = params.slice(values.length);
+  if (values.length > params.length || omitted.some(({ ty }) => ty.Option === undefined)) {
     throw new TypeError(`${name}: expected ${params.length} arguments, got ${values.length}`);
   }
   const out = new Writer();

@@ -464,6 +464,8 @@ test('a conversion error includes the path', async () => {
     'an object with a boolean for each flag',
   );
   await rejected(echo('raw', Buffer.of(), Buffer.of()), TypeError, 'expected 1 arguments, got 2');
+  await rejected(echo('check'), TypeError, 'expected 2 arguments, got 0');
+  assert.equal(await echo('check', 7n), 7n);
   assert.deepEqual(await echo('points', [{ x: NaN, y: Infinity }]), [{ x: NaN, y: Infinity }]);
 });
 

@@ -89,7 +89,7 @@ export type Echo = {
   figure(figure: Figure): Figure;
   points(points: Point[]): Point[];
   keywords(type: Keywords, self: Choice): [Keywords, Choice];
-  nested(deep: { tag: 'none' } | { tag: 'some'; val: (string | undefined)[] | undefined }): { tag: 'none' } | { tag: 'some'; val: (string | undefined)[] | undefined };
+  nested(deep?: { tag: 'none' } | { tag: 'some'; val: (string | undefined)[] | undefined }): { tag: 'none' } | { tag: 'some'; val: (string | undefined)[] | undefined };
   tuples(one: [number], two: [number, [string, boolean]]): [[number], [number, [string, boolean]]];
   results(items: ({ tag: 'ok'; val: Cents } | { tag: 'err'; val: { tag: 'ok' } | { tag: 'err' } })[], bare: { tag: 'ok' } | { tag: 'err'; val: string }, ok: { tag: 'ok'; val: number } | { tag: 'err' }): [({ tag: 'ok'; val: Cents } | { tag: 'err'; val: { tag: 'ok' } | { tag: 'err' } })[], { tag: 'ok' } | { tag: 'err'; val: string }, { tag: 'ok'; val: number } | { tag: 'err' }];
   optional(text: string | undefined, bytes: Uint8Array | undefined, call: string[]): [string | undefined, Uint8Array | undefined, string[]];
@@ -100,7 +100,7 @@ export type Echo = {
    *
    * @throws {FunctionError} with a value of type `Problem`
    */
-  check(cents: Cents, problem: Problem | undefined): Cents;
+  check(cents: Cents, problem?: Problem | undefined): Cents;
   /**
    * An error without a payload.
    *

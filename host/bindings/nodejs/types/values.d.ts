@@ -1,5 +1,5 @@
 /**
- * Encodes the arguments of a function.
+ * Encodes the arguments of a function. Options at the end may be omitted.
  *
  * @param {Signature} signature
  * @param {readonly unknown[]} values

@@ -36,7 +36,7 @@ type Object<'py> = Bound<'py, PyAny>;
 pub fn arguments(signature: &FunctionSignature, given: &Bound<'_, PyTuple>) -> PyResult<Vec<Val>> {
     let expected = signature.params.len();
     let found = given.len();
-    if expected != found {
+    if !signature.accepts_count(found) {
         return Err(PyTypeError::new_err(format!(
             "{signature}: expected {expected} arguments, got {found}"
         )));
@@ -44,7 +44,10 @@ pub fn arguments(signature: &FunctionSignature, given: &Bound<'_, PyTuple>) -> P
     let read = |(param, object): (&Field, Object<'_>)| {
         read(&object, &param.ty).map_err(|error| with_path(&param.name, error, object.py()))
     };
-    signature.params.iter().zip(given.iter()).map(read).collect()
+    let given = signature.params.iter().zip(given.iter()).map(read);
+    let mut vals = given.collect::<PyResult<Vec<_>>>()?;
+    vals.resize(expected, Val::Option(None));
+    Ok(vals)
 }
 
 /// Adds the path of the offending value to an error message.

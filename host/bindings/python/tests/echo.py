@@ -110,7 +110,7 @@ class Echo(aspen.Component):
         returned: tuple[Keywords, Choice] = self._run("keywords", (type, self_), key, cross_shard, query)
         return returned
 
-    def nested(self, deep: typing.Optional[aspen.Some], *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> typing.Optional[aspen.Some]:
+    def nested(self, deep: typing.Optional[aspen.Some] = None, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> typing.Optional[aspen.Some]:
         returned: typing.Optional[aspen.Some] = self._run("nested", (deep,), key, cross_shard, query)
         return returned
 
@@ -131,7 +131,7 @@ class Echo(aspen.Component):
         returned: bytes = self._run("raw", (bytes_,), key, cross_shard, query)
         return returned
 
-    def check(self, cents: Cents, problem: typing.Optional[Problem], *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> Cents:
+    def check(self, cents: Cents, problem: typing.Optional[Problem] = None, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> Cents:
         """Returns the amount unless a problem is given.
 
         Raises `FunctionError` with a value of type `Problem`.
@@ -185,7 +185,7 @@ class AsyncEcho(aspen.AsyncComponent):
         returned: tuple[Keywords, Choice] = await self._run("keywords", (type, self_), key, cross_shard, query)
         return returned
 
-    async def nested(self, deep: typing.Optional[aspen.Some], *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> typing.Optional[aspen.Some]:
+    async def nested(self, deep: typing.Optional[aspen.Some] = None, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> typing.Optional[aspen.Some]:
         returned: typing.Optional[aspen.Some] = await self._run("nested", (deep,), key, cross_shard, query)
         return returned
 
@@ -206,7 +206,7 @@ class AsyncEcho(aspen.AsyncComponent):
         returned: bytes = await self._run("raw", (bytes_,), key, cross_shard, query)
         return returned
 
-    async def check(self, cents: Cents, problem: typing.Optional[Problem], *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> Cents:
+    async def check(self, cents: Cents, problem: typing.Optional[Problem] = None, *, key: str | bytes, cross_shard: bool = False, query: bool = False) -> Cents:
         """Returns the amount unless a problem is given.
 
         Raises `FunctionError` with a value of type `Problem`.

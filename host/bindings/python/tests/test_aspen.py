@@ -501,6 +501,8 @@ class Functions(unittest.TestCase):
         rejected(ValueError, "case dot requires a value", "figure", "dot")
         rejected(TypeError, "Some(value) or None", "nested", ["a"])
         rejected(TypeError, "expected 1 arguments, got 2", "raw", b"", b"")
+        rejected(TypeError, "expected 2 arguments, got 0", "check")
+        self.assertEqual(self.echo("check", 7), 7)
         nan = self.echo("points", [{"x": math.nan, "y": math.inf}])
         self.assertTrue(math.isnan(nan[0]["x"]) and nan[0]["y"] == math.inf)  # type: ignore[index]
 

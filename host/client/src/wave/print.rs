@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 
+use aspen_core::function::is_label;
 use aspen_core::val::Val;
 use aspen_tables::scalar::format_timestamp;
 use wasm_wave::wasm::{WasmTypeKind as Kind, WasmValue};
 
 /// Formats a value as WAVE. Bytes that are printable text are formatted as a string.
 pub fn print(val: &Val) -> String {
-    wasm_wave::to_string(&Wave(val.clone())).unwrap_or_else(|error| format!("({error})"))
+    wasm_wave::to_string(&Wave::new(val)).unwrap_or_else(|error| format!("({error})"))
 }
 
 /// Formats encoded values, separated by commas.
@@ -22,11 +23,23 @@ pub fn print_encoded(bytes: &bytes::Bytes) -> String {
 #[derive(Clone)]
 struct Wave(Val);
 
+impl Wave {
+    fn new(val: &Val) -> Wave {
+        Wave(match val {
+            Val::Enum(case) | Val::Variant(case, None) if !is_label(case) => case.as_str().into(),
+            Val::Variant(case, Some(payload)) if !is_label(case) => {
+                Val::Tuple(vec![case.as_str().into(), Val::clone(payload)])
+            }
+            other => other.clone(),
+        })
+    }
+}
+
 type Items<'a, T> = Box<dyn Iterator<Item = T> + 'a>;
 
 /// The trait requires a child to have its parent's type, so the child is cloned.
 fn child<'a>(val: &Val) -> Cow<'a, Wave> {
-    Cow::Owned(Wave(val.clone()))
+    Cow::Owned(Wave::new(val))
 }
 
 fn is_text(bytes: &[u8]) -> bool {

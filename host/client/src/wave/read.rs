@@ -3,7 +3,9 @@
 //! The conversion in `wasm-wave` is not used because its errors name neither the field nor the
 //! expected type. Its parser limits the nesting depth, which also bounds the recursion here.
 
-use aspen_core::function::{Field, Type};
+use std::borrow::Cow;
+
+use aspen_core::function::{Field, Type, display_case, is_label};
 use aspen_core::val::Val;
 use aspen_tables::scalar::{parse_decimal, parse_timestamp, parse_uuid};
 use wasm_wave::ast::Node;
@@ -12,15 +14,35 @@ use wasm_wave::untyped::UntypedValue;
 
 /// Parses `text` as a value of type `ty`, or returns an error message.
 pub(super) fn read(ty: &Type, text: &str) -> Result<Val, String> {
-    // Most timestamps and UUIDs are not WAVE, so a whole argument needs no quotes.
+    // Most timestamps, UUIDs and some cases are not WAVE, so a whole argument needs no quotes.
     let bare = if let Type::Option(some) = ty { some } else { ty };
     let is_wave = ["\"", "some", "none"].iter().any(|start| text.trim().starts_with(start));
-    if bare.carrier().is_some() && !is_wave {
-        let val = exact(bare, text)?;
+    let unquoted = match bare {
+        Type::Enum(cases) if !is_label(text) && cases.iter().any(|case| case == text) => {
+            Some(Val::Enum(text.into()))
+        }
+        _ if bare.carrier().is_some() && !is_wave => Some(exact(bare, text)?),
+        _ => None,
+    };
+    if let Some(val) = unquoted {
         return Ok(if bare == ty { val } else { Val::Option(Some(val.into())) });
     }
-    let tree = UntypedValue::parse(text).map_err(|error| syntax(&error))?;
+    let tree = UntypedValue::parse(text).map_err(|error| match bare {
+        Type::Enum(_) => format!("expected {bare}, found {text}"),
+        _ if is_within_name(text, &error) => {
+            let hint = "field names are in kebab case, and a case such as in_progress needs quotes";
+            format!("{}; {hint}", syntax(&error))
+        }
+        _ => syntax(&error),
+    })?;
     convert(ty, tree.node(), text)
+}
+
+/// Returns true if the parser has stopped at a word boundary of snake case or camel case.
+fn is_within_name(text: &str, error: &ParserError) -> bool {
+    let Some((before, after)) = text.split_at_checked(error.span().start) else { return false };
+    before.ends_with(|last: char| last.is_ascii_alphanumeric())
+        && after.starts_with(|next: char| next == '_' || next.is_ascii_uppercase())
 }
 
 fn syntax(error: &ParserError) -> String {
@@ -62,12 +84,13 @@ fn convert(ty: &Type, node: &Node, src: &str) -> Result<Val, String> {
             record(fields, &Vec::from_iter(node.as_record(src).map_err(invalid)?), src)?
         }
         Type::Variant(cases) => {
-            let (label, node) = node.as_variant(src).map_err(invalid)?;
-            let (_, ty) = find("case", label, cases, |(name, _)| name)?;
-            Val::Variant(label.into(), payload(label, ty.as_ref(), node, src)?)
+            let (label, node) = case(node, src).map_err(invalid)?;
+            let (name, ty) = find("case", &label, cases, |(name, _)| name)?;
+            Val::Variant(name.clone(), payload(name, ty.as_ref(), node, src)?)
         }
         Type::Enum(cases) => {
-            Val::Enum(find("case", node.as_enum(src).map_err(invalid)?, cases, |it| it)?.clone())
+            let label = node.as_str(src).or_else(|_| node.as_enum(src).map(Cow::from));
+            Val::Enum(find("case", &label.map_err(invalid)?, cases, |name| name)?.clone())
         }
         Type::Flags(flags) => {
             let set: Vec<_> = node.as_flags(src).map_err(invalid)?.collect();
@@ -89,6 +112,20 @@ fn convert(ty: &Type, node: &Node, src: &str) -> Result<Val, String> {
         }
         _ => scalar(ty, node, src).ok_or_else(mismatch)?,
     })
+}
+
+/// Returns the name and the payload of `low(3)`, `"2xl"` or `("giftCard", 7)`.
+fn case<'a>(node: &'a Node, src: &'a str) -> Result<(Cow<'a, str>, Option<&'a Node>), ParserError> {
+    if let Ok(name) = node.as_str(src) {
+        return Ok((name, None));
+    }
+    if let Ok(items) = node.as_tuple()
+        && let [name, payload] = Vec::from_iter(items)[..]
+    {
+        return Ok((name.as_str(src)?, Some(payload)));
+    }
+    let (label, payload) = node.as_variant(src)?;
+    Ok((label.into(), payload))
 }
 
 fn exact(ty: &Type, text: &str) -> Result<Val, String> {
@@ -164,7 +201,7 @@ fn find<'a, T>(
     name: fn(&T) -> &String,
 ) -> Result<&'a T, String> {
     known.iter().find(|it| name(it) == label).ok_or_else(|| {
-        let names: Vec<_> = known.iter().map(|it| name(it).as_str()).collect();
+        let names: Vec<_> = known.iter().map(|it| display_case(name(it))).collect();
         format!("unknown {kind} {label}; expected one of: {}", names.join(", "))
     })
 }

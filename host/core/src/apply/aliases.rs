@@ -247,6 +247,7 @@ mod tests {
     use super::*;
     use crate::ids::{Caller, Timestamp};
     use crate::limits::LARGE_COMPONENT_BYTES_MAX;
+    use crate::state::{Model, State};
 
     /// Returns how many components of the largest size fit, and the refusal of the next one.
     fn fill(deployer: Option<Tenant>) -> (usize, Refusal) {
@@ -273,9 +274,43 @@ mod tests {
 
     #[test]
     fn large_components_are_limited_by_their_total_size() {
-        assert_eq!(fill(None), (85, Refusal::TooManyComponents));
+        assert_eq!(fill(None), (51, Refusal::TooManyComponents));
         let tenant = Tenant { owner: Owner::new(7), read: vec![], write: vec![] };
         let over_share = Refusal::OverShare { resource: Resource::LargeComponents };
-        assert_eq!(fill(Some(tenant)), (21, over_share));
+        assert_eq!(fill(Some(tenant)), (12, over_share));
+    }
+
+    #[test]
+    fn tenant_with_a_full_share_loses_the_oldest_release_of_the_alias() {
+        let tenant = Tenant { owner: Owner::new(7), read: vec![], write: vec![] };
+        let bytes = bytes::Bytes::from(vec![0; LARGE_COMPONENT_BYTES_MAX]);
+        let mut model = Model::new();
+        let mut releases = vec![];
+        for number in 0..13_u8 {
+            let component = ComponentHash::of(&[number]);
+            model.set_component(&component, &bytes);
+            let deployer = Some(Box::new(tenant.clone()));
+            let time = Timestamp::default();
+            releases.push(AliasTarget { component, time, caller: Caller::LOCAL, deployer });
+        }
+        let alias_of = |history: &[AliasTarget]| {
+            Some(Alias { history: history.into(), canary: None, fuel_limit: None })
+        };
+        for (number, history) in releases[2..12].chunks(1).enumerate() {
+            let name = Name::new(format!("other-{number}")).unwrap();
+            model.set_alias(&name, alias_of(history).unwrap().into());
+        }
+
+        let name = &Name::new("app").unwrap();
+        let addition =
+            Addition { name, target: &releases[12], bytes: bytes.len(), owner: tenant.owner };
+        let mut alias = alias_of(&releases[..2]);
+        assert_eq!(addition.admit(&model, &[], &mut alias).unwrap(), Ok(()));
+        assert_eq!(alias, alias_of(&releases[1..2]));
+
+        // The current release is never dropped.
+        model.set_alias(&Name::new("last").unwrap(), alias_of(&releases[..1]).unwrap().into());
+        let over_share = Refusal::OverShare { resource: Resource::LargeComponents };
+        assert_eq!(addition.admit(&model, &[], &mut alias).unwrap(), Err(over_share));
     }
 }

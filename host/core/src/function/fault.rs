@@ -12,7 +12,7 @@ use crate::access::table_tag;
 use crate::key::Pattern;
 use crate::limits::{
     CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX,
-    VALS_BYTES_MAX,
+    VAL_NODES_MAX, VALS_BYTES_MAX,
 };
 use crate::placement::{TABLE_PREFIX, table_name};
 
@@ -112,9 +112,11 @@ impl fmt::Display for GuestFault {
             Self::BadInterface => {
                 write!(f, "violated the component model ABI, or returned an invalid value")
             }
-            Self::TooManyWrites => {
-                write!(f, "wrote more than {TXN_OPS_MAX} keys or {TXN_BYTES_MAX} bytes")
-            }
+            Self::TooManyWrites => write!(
+                f,
+                "wrote more than {TXN_OPS_MAX} keys or {TXN_BYTES_MAX} bytes, where a row and each \
+                 of its index entries is a key: split the work into several calls"
+            ),
             Self::KeyOrValueLength => write!(f, "used a key or value with an invalid length"),
             Self::TooManyReads => write!(
                 f,
@@ -131,7 +133,10 @@ impl fmt::Display for GuestFault {
                 "requested the revision in a cross-shard call, where each shard assigns its own at \
                  commit: use a counter key instead"
             ),
-            Self::ResultTooLarge => write!(f, "result exceeds {VALS_BYTES_MAX} bytes"),
+            Self::ResultTooLarge => write!(
+                f,
+                "result exceeds {VALS_BYTES_MAX} bytes or {VAL_NODES_MAX} values: return fewer rows"
+            ),
             Self::TableKey => write!(f, "accessed a key under {TABLE_PREFIX}: use the table API"),
             Self::Table => write!(f, "cannot use a table"),
             Self::SchemaChanging => {

@@ -8,6 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::case_name::display_case;
 use crate::ids::ComponentHash;
 use crate::placement::Routing;
 
@@ -48,6 +49,12 @@ impl FunctionSignature {
     pub fn parameters_hash(&self) -> u64 {
         let names: Vec<_> = self.params.iter().map(|param| &*param.name).collect();
         seahash::hash(names.join(",").as_bytes())
+    }
+
+    /// Returns true if a caller may pass this many arguments. It may omit the options at the end.
+    pub fn accepts_count(&self, count: usize) -> bool {
+        let Some(omitted) = self.params.get(count..) else { return false };
+        omitted.iter().all(|param| matches!(param.ty, Type::Option(_)))
     }
 
     /// True if every timer that was set for `other` can call this function with the same meaning.
@@ -107,9 +114,9 @@ pub enum Type {
     Record(Vec<Field>),
     /// `tuple<T, ...>`
     Tuple(Vec<Type>),
-    /// `variant { case(T), ... }`
+    /// `variant { case(T), ... }`. The name of a case may be any text.
     Variant(Vec<(String, Option<Type>)>),
-    /// `enum { case, ... }`
+    /// `enum { case, ... }`. The name of a case may be any text.
     Enum(Vec<String>),
     /// `option<T>`
     Option(Box<Type>),
@@ -212,11 +219,13 @@ impl fmt::Display for Type {
                 f,
                 ("variant { ", " }"),
                 cases.iter().map(|(name, payload)| match payload {
-                    Some(payload) => format!("{name}({payload})"),
-                    None => name.clone(),
+                    Some(payload) => format!("{}({payload})", display_case(name)),
+                    None => display_case(name).into(),
                 }),
             ),
-            Type::Enum(cases) => list(f, ("enum { ", " }"), cases),
+            Type::Enum(cases) => {
+                list(f, ("enum { ", " }"), cases.iter().map(|name| display_case(name)))
+            }
             Type::Option(inner) => write!(f, "option<{inner}>"),
             Type::Result(None, None) => f.write_str("result"),
             Type::Result(ok, None) => write!(f, "result<{}>", part(ok)),

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use aspen_core::function::{CallEnd, GuestFault, Type};
+use aspen_core::function::{CallEnd, GuestFault, Type, unescape_case};
 use aspen_core::limits::VALS_BYTES_MAX;
 use aspen_core::val::{Compound, Val, ValEncoder, ValError};
 use aspen_tables::scalar;
@@ -161,7 +161,17 @@ impl<'a> Reader<'a> {
             | InterfaceType::Option(_)
             | InterfaceType::Result(_) => {
                 let Case { start, payload } = self.case(ty, bytes)?;
-                fitting(out.start(start, depth))?;
+                let started = match start {
+                    Compound::Enum(label) => {
+                        out.start(Compound::Enum(&unescape_case(label)), depth)
+                    }
+                    Compound::Variant { case, has_payload } => {
+                        let case = &unescape_case(case);
+                        out.start(Compound::Variant { case, has_payload }, depth)
+                    }
+                    other => out.start(other, depth),
+                };
+                fitting(started)?;
                 payload.map_or(Ok(()), |(ty, bytes)| self.value(ty, bytes, out, depth + 1))
             }
             _ => fitting(out.val(&scalar_of(ty, number(bytes))?, depth)),

@@ -7,6 +7,7 @@
 
 use std::mem::MaybeUninit;
 
+use aspen_core::function::escape_case;
 use aspen_core::val::Val;
 use wasmtime::component::__internal::{InstanceType, LowerContext};
 use wasmtime::component::{ComponentNamedList, ComponentType, Lower};
@@ -181,10 +182,14 @@ fn shape_of<'a, T>(
             Shape::Fields(items.iter().zip(types[index].types.iter().copied()).collect())
         }
         (Val::Enum(case), InterfaceType::Enum(index)) => {
-            Shape::Case(types[index].names.get_index_of(case).ok_or_else(mismatch)?, None)
+            let labels = &types[index].names;
+            let number = labels.get_index_of(&escape_case(case)).or(labels.get_index_of(case));
+            Shape::Case(number.ok_or_else(mismatch)?, None)
         }
         (Val::Variant(case, payload), InterfaceType::Variant(index)) => {
-            let (number, _, ty) = types[index].cases.get_full(case).ok_or_else(mismatch)?;
+            let cases = &types[index].cases;
+            let found = cases.get_full(&escape_case(case)).or(cases.get_full(case));
+            let (number, _, ty) = found.ok_or_else(mismatch)?;
             Shape::Case(number, payload.as_deref().zip(*ty))
         }
         (Val::Option(some), InterfaceType::Option(index)) => {

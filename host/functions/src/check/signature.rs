@@ -3,7 +3,7 @@
 //! Guarantees a bounded description. A small type definition can double in size at each nesting
 //! level, so depth, element count and name lengths are limited.
 
-use aspen_core::function::{Field, FunctionSignature, Type};
+use aspen_core::function::{Field, FunctionSignature, Type, unescape_case};
 use aspen_core::limits::VAL_DEPTH_MAX;
 use wasmparser::PrimitiveValType;
 use wasmparser::component_types::{
@@ -40,6 +40,10 @@ impl Reader<'_> {
     fn name(&mut self, name: &str) -> Read<String> {
         self.name_bytes += name.len();
         (self.name_bytes <= TYPE_NAMES_BYTES_MAX).then(|| name.into()).ok_or(unsupported::NAMES)
+    }
+
+    fn case(&mut self, label: &str) -> Read<String> {
+        Ok(unescape_case(&self.name(label)?).into())
     }
 
     fn field(&mut self, name: &str, ty: &ComponentValType, depth: usize) -> Read<Field> {
@@ -86,12 +90,12 @@ impl Reader<'_> {
             ComponentDefinedType::Variant(variant) => {
                 let cases = variant.cases.iter().map(|(name, case)| {
                     let payload = case.ty.as_ref().map(|ty| self.value(ty, depth)).transpose()?;
-                    Ok((self.name(name)?, payload))
+                    Ok((self.case(name)?, payload))
                 });
                 Type::Variant(cases.collect::<Read<_>>()?)
             }
             ComponentDefinedType::Enum(cases) => {
-                Type::Enum(cases.iter().map(|name| self.name(name)).collect::<Read<_>>()?)
+                Type::Enum(cases.iter().map(|name| self.case(name)).collect::<Read<_>>()?)
             }
             ComponentDefinedType::Flags(flags) => {
                 Type::Flags(flags.iter().map(|name| self.name(name)).collect::<Read<_>>()?)

@@ -66,14 +66,11 @@ impl<'a> Reader<'a> {
         let params = &signature.params;
         let wrong_count = || format!("{function} takes a list of {} arguments", params.len());
         let count = match self.token() {
-            Some(Token::Array(count)) if count <= params.len() => count,
+            Some(Token::Array(count)) if signature.accepts_count(count) => count,
             Some(Token::Null) if params.is_empty() => 0,
             _ => return Err(wrong_count()),
         };
         let (given, omitted) = params.split_at(count);
-        if !omitted.iter().all(|param| matches!(param.ty, Type::Option(_))) {
-            return Err(wrong_count());
-        }
 
         let mut vals = vec![];
         for Field { name, ty } in given {
@@ -198,8 +195,11 @@ impl<'a> Reader<'a> {
         self.charge(flags.iter().map(|flag| VALUE_FUEL + BYTE_FUEL * flag.len() as u64).sum())?;
         let bits = match token {
             Token::Map(count) => (0..count).try_fold(0, |bits, _| {
-                let (name, Token::Bool(is_set)) = (self.text()?, self.token()?) else {
-                    return None;
+                let name = self.text()?;
+                let is_set = match self.token()? {
+                    Token::Bool(is_set) => is_set,
+                    Token::Null => false,
+                    _ => return None,
                 };
                 let at = self.find(flags.iter().map(String::as_str), name)?;
                 Some(bits | u64::from(is_set).checked_shl(at as u32)?)

@@ -6,8 +6,8 @@
 //! replicas agree on it. The values are in `limits.rs`.
 
 use aspen_core::limits::{
-    CALL_FUEL_MAX, COMPONENT_BYTES_MAX, GUEST_MEMORY_BYTES_MAX, GUEST_STACK_SLOTS_MAX,
-    LARGE_CALL_FUEL_MAX, LARGE_COMPONENT_BYTES_MAX, LARGE_GUEST_MEMORY_BYTES_MAX,
+    COMPONENT_BYTES_MAX, GUEST_MEMORY_BYTES_MAX, GUEST_STACK_SLOTS_MAX, LARGE_COMPONENT_BYTES_MAX,
+    LARGE_GUEST_MEMORY_BYTES_MAX,
 };
 use aspen_tables::component::custom_sections;
 
@@ -56,7 +56,6 @@ pub(crate) struct Limits {
     /// Maximum number of nested components, which may only assign types to exports.
     pub nested: usize,
     pub memory_bytes: usize,
-    pub fuel: u64,
     /// Maximum number of concurrent calls in this process.
     pub concurrent_calls: usize,
 }
@@ -74,7 +73,6 @@ static SMALL: Limits = Limits {
     canonicals: CANONICALS_MAX,
     nested: 0,
     memory_bytes: GUEST_MEMORY_BYTES_MAX,
-    fuel: CALL_FUEL_MAX,
     concurrent_calls: CONCURRENT_CALLS_MAX,
 };
 
@@ -93,7 +91,6 @@ static LARGE: Limits = Limits {
     canonicals: CANONICALS_MAX,
     nested: LARGE_NESTED_MAX,
     memory_bytes: LARGE_GUEST_MEMORY_BYTES_MAX,
-    fuel: LARGE_CALL_FUEL_MAX,
     concurrent_calls: LARGE_CONCURRENT_CALLS_MAX,
 };
 

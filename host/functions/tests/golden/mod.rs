@@ -180,7 +180,7 @@ fn respond(shard: &Shard, component: ComponentHash, case: &Case) -> String {
 }
 
 /// Applies a case as a log entry. A boundary case runs with the argument that exceeds it.
-fn apply_call(model: &mut Model, Shard { functions, .. }: &Shard, case: &Case) {
+fn apply_call(model: &mut Model, Shard { functions, fuel_limit, .. }: &Shard, case: &Case) {
     let component = ComponentHash::of(&case.component);
     model.set_component(&component, &case.component);
     let args = match &case.ask {
@@ -193,7 +193,7 @@ fn apply_call(model: &mut Model, Shard { functions, .. }: &Shard, case: &Case) {
         function: case.function.clone(),
         args: args.unwrap(),
         reads: vec![],
-        scope: Default::default(),
+        scope: aspen_core::function::CallScope { fuel_limit: *fuel_limit, ..Default::default() },
     };
     let entry = Entry {
         layout: Default::default(),

@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use aspen_core::function::{CallEnd, CallInput, CallResult, Functions, GuestFault};
-use aspen_core::ids::{Caller, ComponentHash, LeaseId, Revision, ShardId, Timestamp, Version};
+use aspen_core::ids::{
+    Caller, ComponentHash, Fuel, LeaseId, Revision, ShardId, Timestamp, Version,
+};
 use aspen_core::key::{Key, Value};
-use aspen_core::limits::{CALL_FUEL_MAX, COMPONENT_BYTES_MAX};
+use aspen_core::limits::COMPONENT_BYTES_MAX;
 use aspen_core::placement::ShardRouter;
 use aspen_core::state::{Model, State};
 use aspen_core::val::{Val, encode_vals};
@@ -62,12 +64,16 @@ pub fn wasm(text: &str) -> Bytes {
     wat::parse_str(text).unwrap_or_else(|error| panic!("{error}\n{text}")).into()
 }
 
+/// The fuel limit of most tests. It is a tenth of the default, because many of them exhaust it.
+pub const FUEL_LIMIT: u64 = 100_000_000;
+
 /// A test shard that can run WebAssembly functions.
 pub struct Shard {
     pub functions: WasmFunctions,
     pub model: Model,
     pub router: ShardRouter,
     pub shard: ShardId,
+    pub fuel_limit: Option<Fuel>,
     /// The number of calls that have reused an instance.
     pub reused: AtomicU64,
 }
@@ -80,7 +86,15 @@ impl Shard {
     pub fn with(options: Options) -> Self {
         let functions = WasmFunctions::new(options).unwrap();
         let (router, shard) = (ShardRouter::new(1).unwrap(), ShardId::new(0));
-        Self { functions, model: Model::new(), router, shard, reused: AtomicU64::new(0) }
+        let fuel_limit = Some(Fuel::new(FUEL_LIMIT));
+        Self {
+            functions,
+            model: Model::new(),
+            router,
+            shard,
+            fuel_limit,
+            reused: AtomicU64::new(0),
+        }
     }
 
     /// Returns one shard per optimization level.
@@ -126,7 +140,7 @@ impl Shard {
             caller: Caller::LOCAL,
             principal: None,
             profile: aspen_core::ids::ProfileId::FIRST,
-            fuel_limit: None,
+            fuel_limit: self.fuel_limit,
             quantum: None,
         };
         // Borrow the concrete model, which is Sync, because `dyn View` is not guaranteed to be.
@@ -156,7 +170,7 @@ impl Shard {
 /// Asserts that the call failed with this fault, consumed all its fuel, and wrote nothing.
 pub fn assert_fault(result: &CallResult, fault: GuestFault) {
     assert_eq!(result.end, CallEnd::Faulted(fault));
-    assert_eq!(result.fuel.get(), CALL_FUEL_MAX);
+    assert_eq!(result.fuel.get(), FUEL_LIMIT);
     assert_eq!(result.writes, []);
 }
 

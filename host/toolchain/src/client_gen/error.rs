@@ -51,14 +51,15 @@ pub enum ClientGenError {
     #[snafu(context(false), display("{source}"))]
     Table { source: TableError },
     /// Two WIT names map to the same Rust name.
-    #[snafu(display("{first} and {second} would both be named {rust} in Rust{remedy}"))]
+    #[snafu(display(
+        "{first} and {second} would both be named {rust} in Rust; choose a different client name \
+         with --name, or rename the type"
+    ))]
     SameName {
         first: String,
         second: String,
         /// The name in Rust.
         rust: String,
-        /// The remedy, if there is one.
-        remedy: &'static str,
     },
     /// The alias is invalid or has no letters from which to form a Rust name.
     #[snafu(display(

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use aspen_core::function::Manifest;
+use aspen_core::function::{Manifest, display_case};
 
 use crate::client_gen::error::ClientGenError;
 use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Shape};
@@ -66,8 +66,8 @@ impl Interface {
 
     fn list(&self, noun: &str, parts: &[Part]) -> String {
         let part = |part: &Part| match part.shape.as_ref() {
-            None => part.wit.clone(),
-            shape if noun == "case" => format!("{}({})", part.wit, self.name(shape)),
+            None => display_case(&part.wit).into(),
+            shape if noun == "case" => format!("{}({})", display_case(&part.wit), self.name(shape)),
             shape => format!("{}: {}", part.wit, self.name(shape)),
         };
         parts.iter().map(part).collect::<Vec<_>>().join(", ")

@@ -2,7 +2,7 @@
 //!
 //! Guarantees that every name is valid in Rust and that no two types share a name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_core::function::{Field, FunctionSignature, Manifest, Type};
 use aspen_core::ids::ComponentHash;
@@ -10,7 +10,7 @@ use aspen_core::placement::Routing;
 use aspen_tables::schema::Schema;
 
 use crate::client_gen::error::{BadNameSnafu, ClientGenError, SameNameSnafu};
-use crate::client_gen::names::{self, camel, snake};
+use crate::client_gen::names::{self, camel, identifier, snake};
 
 #[derive(Default)]
 pub(super) struct Module {
@@ -138,8 +138,9 @@ impl Part {
         Part { wit: wit.into(), rust, docs: None, shape: Some(shape) }
     }
 
-    pub(super) fn case(wit: &str, docs: Option<String>, shape: Option<Shape>) -> Part {
-        Part { wit: wit.into(), rust: camel(wit), docs, shape }
+    /// `name` may be any text.
+    pub(super) fn case(name: &str, docs: Option<String>, shape: Option<Shape>) -> Part {
+        Part { wit: name.into(), rust: camel(&identifier(name)), docs, shape }
     }
 }
 
@@ -165,10 +166,10 @@ impl Module {
         &mut self,
         wit: &str,
         docs: Option<String>,
-        definition: Definition,
+        mut definition: Definition,
     ) -> Result<Shape, ClientGenError> {
-        if let Definition::Variant(cases) | Definition::Enum(cases) = &definition {
-            distinct(wit, cases)?;
+        if let Definition::Variant(cases) | Definition::Enum(cases) = &mut definition {
+            make_distinct(cases);
         }
         if let Definition::Record(parts) = &definition
             && let [Part { shape: Some(shape), .. }] = &parts[..]
@@ -181,8 +182,7 @@ impl Module {
         let rust = camel(wit);
         let second = format!("type {wit}");
         if let Some(first) = self.taken.insert(rust.clone(), second.clone()) {
-            let remedy = "; choose a different client name with --name, or rename the type";
-            return SameNameSnafu { first, second, rust, remedy }.fail();
+            return SameNameSnafu { first, second, rust }.fail();
         }
         let size = match &definition {
             Definition::Alias(shape) => self.size(shape),
@@ -222,6 +222,14 @@ impl Module {
             shape = other;
         }
         shape
+    }
+
+    /// Returns the number of parameters that precede the options at the end.
+    pub(super) fn required(&self, params: &[Part]) -> usize {
+        let is_required = |param: &Part| {
+            !matches!(param.shape.as_ref().map(|shape| self.behind(shape)), Some(Shape::Option(_)))
+        };
+        params.iter().rposition(is_required).map_or(0, |last| last + 1)
     }
 
     /// Returns the size of a type.
@@ -320,14 +328,12 @@ pub(super) fn tuple_problem(parts: usize) -> &'static str {
     }
 }
 
-/// Checks that cases have distinct Rust names; for example, `a-1` and `a1` collide.
-fn distinct(wit: &str, cases: &[Part]) -> Result<(), ClientGenError> {
-    let mut seen = BTreeMap::new();
-    for case in cases {
-        let second = format!("case {} of {wit}", case.wit);
-        if let Some(first) = seen.insert(&case.rust, second.clone()) {
-            return SameNameSnafu { first, second, rust: &case.rust, remedy: "" }.fail();
+/// Numbers the cases whose Rust names collide, such as those of `A+` and `A-`.
+fn make_distinct(cases: &mut [Part]) {
+    let mut seen = BTreeSet::new();
+    for (at, case) in cases.iter_mut().enumerate() {
+        while !seen.insert(case.rust.clone()) {
+            case.rust += &(at + 1).to_string();
         }
     }
-    Ok(())
 }

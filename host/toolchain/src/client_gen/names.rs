@@ -63,6 +63,16 @@ pub(super) fn identifier(name: &str) -> String {
     }
 }
 
+/// Returns a string literal for Python or TypeScript.
+pub(super) fn quoted(text: &str, quote: char) -> String {
+    let escape = |it: char| match it {
+        _ if it == quote || it == '\\' => format!("\\{it}"),
+        _ if it.is_control() => format!("\\u{:04x}", u32::from(it)),
+        _ => it.into(),
+    };
+    format!("{quote}{}{quote}", text.chars().map(escape).collect::<String>())
+}
+
 /// Splits a name into words. Also handles aliases, which may contain '.', '_' and '/'.
 fn words(wit: &str) -> impl Iterator<Item = &str> {
     wit.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())

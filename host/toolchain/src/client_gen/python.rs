@@ -8,6 +8,7 @@ use std::fmt::Write;
 use aspen_core::function::Type;
 
 use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Shape};
+use crate::client_gen::names::quoted;
 
 /// Reserved words that cannot be used as field, parameter or method names. Source: The Python
 /// Language Reference 3.14, section 2.3.1.
@@ -84,17 +85,21 @@ impl Writer<'_> {
             Definition::Enum(cases) => format!("typing.Literal[{}]", words(cases)),
             Definition::Flags(flags) => format!("set[typing.Literal[{}]]", words(flags)),
             Definition::Variant(cases) => {
-                let case = |Part { wit, shape, .. }: &Part| match shape {
-                    Some(shape) => format!("tuple[typing.Literal[\"{wit}\"], {}]", self.ty(shape)),
-                    None => format!("typing.Literal[\"{wit}\"]"),
-                };
-                let cases: Vec<String> = cases.iter().map(case).collect();
+                let cases: Vec<String> = cases.iter().map(|case| self.case(case)).collect();
                 format!("typing.Union[{}]", cases.join(", "))
             }
         };
         self.line(0, &format!("{name} = {alias}"));
         if let Some(docs) = docs {
             self.docs(0, docs);
+        }
+    }
+
+    fn case(&self, case: &Part) -> String {
+        let name = format!("typing.Literal[{}]", quoted(&case.wit, '"'));
+        match &case.shape {
+            Some(payload) => format!("tuple[{name}, {}]", self.ty(payload)),
+            None => name,
         }
     }
 
@@ -169,12 +174,17 @@ impl Writer<'_> {
 
     /// Returns the names of parameters, and their declarations, each followed by a comma.
     fn parameters(&self, params: &[Part]) -> (Vec<String>, String) {
-        let parameter = |part: &Part| {
+        let required = self.module.required(params);
+        let mut names = vec![];
+        let mut declarations = String::new();
+        for (at, part) in params.iter().enumerate() {
             let name = snake(&part.wit, PARAMS);
             let ty = part.shape.as_ref().map(|shape| self.ty(shape)).unwrap_or_default();
-            (name.clone(), format!("{name}: {ty}, "))
-        };
-        params.iter().map(parameter).unzip()
+            let default = if at < required { "" } else { " = None" };
+            declarations += &format!("{name}: {ty}{default}, ");
+            names.push(name);
+        }
+        (names, declarations)
     }
 
     fn function(&mut self, function: &Function, is_async: bool) {
@@ -238,7 +248,7 @@ impl Writer<'_> {
 }
 
 fn words(parts: &[Part]) -> String {
-    let words: Vec<String> = parts.iter().map(|part| format!("\"{}\"", part.wit)).collect();
+    let words: Vec<String> = parts.iter().map(|part| quoted(&part.wit, '"')).collect();
     words.join(", ")
 }
 

@@ -9,6 +9,7 @@ use std::fmt::Write;
 use aspen_core::function::Type;
 
 use crate::client_gen::model::{Definition, Function, Module, NamedType, Part, Shape};
+use crate::client_gen::names::quoted;
 
 /// Reserved words that cannot be used as parameter names. Source: ECMAScript 2025, including the
 /// words reserved in strict mode.
@@ -137,7 +138,7 @@ impl Writer<'_> {
                 for (at, Part { wit, docs, shape, .. }) in cases.iter().enumerate() {
                     self.comment(2, docs.as_deref().unwrap_or_default());
                     let case = match definition {
-                        Definition::Enum(_) => format!("'{wit}'"),
+                        Definition::Enum(_) => quoted(wit, '\''),
                         _ => self.tagged(wit, shape.as_ref()),
                     };
                     let end = if at + 1 == cases.len() { ";" } else { "" };
@@ -160,20 +161,23 @@ impl Writer<'_> {
             let _ = write!(comment, "{gap}@throws {{FunctionError}}{value}");
         }
         self.comment(2, &comment);
-        let param = |part: &Part| {
+        let required = self.module.required(params);
+        let mut declarations = vec![];
+        for (at, part) in params.iter().enumerate() {
             let name = camel(&part.wit);
             let end = if KEYWORDS.contains(&name.as_str()) { "_" } else { "" };
+            let mark = if at < required { "" } else { "?" };
             let ty = part.shape.as_ref().map(|shape| self.ty(shape));
-            format!("{name}{end}: {}", ty.unwrap_or_default())
-        };
-        let params: Vec<String> = params.iter().map(param).collect();
-        self.line(2, &format!("{}({}): {ok};", camel(wit), params.join(", ")));
+            declarations.push(format!("{name}{end}{mark}: {}", ty.unwrap_or_default()));
+        }
+        self.line(2, &format!("{}({}): {ok};", camel(wit), declarations.join(", ")));
     }
 
     fn tagged(&self, tag: &str, shape: Option<&Shape>) -> String {
+        let tag = quoted(tag, '\'');
         match shape {
-            Some(shape) => format!("{{ tag: '{tag}'; val: {} }}", self.ty(shape)),
-            None => format!("{{ tag: '{tag}' }}"),
+            Some(shape) => format!("{{ tag: {tag}; val: {} }}", self.ty(shape)),
+            None => format!("{{ tag: {tag} }}"),
         }
     }
 

@@ -3,7 +3,7 @@
 //! Each type is named after its first use: `transfer-ok` is the result of `transfer`, and
 //! `transfer-to` is its `to` parameter. Identical types are merged.
 
-use aspen_core::function::{Field, Manifest, Type};
+use aspen_core::function::{Field, Manifest, Type, is_label};
 use snafu::ensure;
 
 use crate::client_gen::error::{ClientGenError, UnsupportedSnafu};
@@ -94,8 +94,9 @@ impl Reader {
             }
             Type::Variant(cases) => {
                 let mut parts = vec![];
-                for (name, payload) in cases {
-                    let shape = self.maybe(payload.as_ref(), &format!("{location}-{name}"))?;
+                for (at, (name, payload)) in cases.iter().enumerate() {
+                    let word = if is_label(name) { name.clone() } else { format!("case-{at}") };
+                    let shape = self.maybe(payload.as_ref(), &format!("{location}-{word}"))?;
                     parts.push(Part::case(name, None, shape));
                 }
                 Definition::Variant(parts)

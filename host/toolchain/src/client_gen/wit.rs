@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use aspen_core::function::{Manifest, Type, is_directive};
+use aspen_core::function::{Manifest, Type, is_directive, unescape_case};
 use aspen_core::limits::VAL_DEPTH_MAX;
 use aspen_functions::unsupported::{self, TYPE_PARTS_MAX};
 use aspen_tables::schema::MIGRATION_EXPORT;
@@ -196,14 +196,16 @@ impl Reader<'_> {
                 let mut cases = vec![];
                 for case in &variant.cases {
                     let shape = self.maybe(&case.ty)?;
-                    cases.push(Part::case(&case.name, docs(&case.docs), shape));
+                    cases.push(Part::case(&unescape_case(&case.name), docs(&case.docs), shape));
                 }
                 self.named(def, Definition::Variant(cases))?
             }
             TypeDefKind::Enum(cases) => {
-                let cases = cases.cases.iter();
-                let cases = cases.map(|case| Part::case(&case.name, docs(&case.docs), None));
-                self.named(def, Definition::Enum(cases.collect()))?
+                let mut parts = vec![];
+                for case in &cases.cases {
+                    parts.push(Part::case(&unescape_case(&case.name), docs(&case.docs), None));
+                }
+                self.named(def, Definition::Enum(parts))?
             }
             TypeDefKind::Flags(flags) => {
                 let flags = flags.flags.iter();

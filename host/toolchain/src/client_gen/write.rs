@@ -197,7 +197,7 @@ impl Writer<'_> {
         self.line(4, &format!("{definition} {rust} = \"{wit}\" {{"));
         for Part { wit, rust, shape, .. } in parts {
             let payload = if !is_struct && shape.is_some() { "(payload)" } else { "" };
-            self.line(8, &format!("{rust}{payload} = \"{wit}\","));
+            self.line(8, &format!("{rust}{payload} = {wit:?},"));
         }
         self.lines(0, &["    }", "}"]);
     }
@@ -213,8 +213,10 @@ impl Writer<'_> {
     /// Writes a string literal and a comma, with line continuations to stay within [`COLUMNS`].
     fn string_item(&mut self, indent: usize, text: &str) {
         let mut line = String::from("\"");
+        let text = text.replace('\\', "\\\\").replace('"', "\\\"");
         for word in text.split_inclusive(' ') {
-            if indent + line.len() + word.len() + "\",".len() > COLUMNS {
+            // A continuation would remove a leading space.
+            if word != " " && indent + line.len() + word.len() + "\",".len() > COLUMNS {
                 self.line(indent, &format!("{line}\\"));
                 line = String::from(" ");
             }

@@ -11,6 +11,7 @@ const SDK: &[(&str, &[u8])] = sdk_files!(
         "_columns.py",
         "_derive.py",
         "_entry.py",
+        "_heap.py",
         "_hints.py",
         "_messages.py",
         "_sandbox.py",

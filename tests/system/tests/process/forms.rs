@@ -65,10 +65,10 @@ fn process_exact_types_survive_export_and_import() {
 }
 
 #[test]
-fn process_call_scans_10000_rows_of_ten_fields_with_the_default_fuel() {
+fn process_call_scans_50000_rows_of_ten_fields_with_the_default_fuel() {
     let node = start();
-    import(&node, 10_000);
-    assert_eq!(node.ok(&["call", "forms", "total", TEAM]).trim(), "1000.00");
+    import(&node, 50_000);
+    assert_eq!(node.ok(&["call", "forms", "total", TEAM]).trim(), "5000.00");
     node.ok(&["function", "limit", "forms", "--fuel", "1_000_000"]);
     let (_, _, errors) = run(&node.dir, &["call", "forms", "total", TEAM]);
     assert!(errors.contains("out of fuel") && errors.contains("function limit"), "{errors}");

@@ -66,4 +66,6 @@ fn process_python_sdk_derives_the_interface_from_decorators() {
     project.check_reuse("py");
     let client = project.succeed(&["function", "client-gen", "app/app.wasm", "--lang", "python"]);
     assert!(client.contains("class Post") && client.contains("Adds a post"), "{client}");
+    assert!(client.contains("author: str, limit: typing.Optional[int] = None"), "{client}");
+    assert!(client.contains(r#"Literal["2 €", "USD", "in_kind", "usd"]"#), "{client}");
 }

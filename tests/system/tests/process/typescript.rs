@@ -107,10 +107,13 @@ fn process_typescript_declarations_define_the_interface() {
     project.succeed(&["upload", "app/app.wasm", "--name", "ts"]);
     assert_eq!(project.succeed(&["call", "ts", "publish", "ada", "Notes", "text"]), "1");
     project.succeed(&["call", "ts", "edit", "ada", "1", r#"{summary: some("short")}"#]);
-    let latest = project.succeed(&["query", "ts", "latest", "ada", "none"]);
+    let latest = project.succeed(&["query", "ts", "latest", "ada"]);
     assert!(latest.contains(r#"title: "Notes", body: "text", summary: some("short")"#), "{latest}");
     let client = project.succeed(&["function", "client-gen", "app/app.wasm", "--lang", "python"]);
     assert!(client.contains("class Post") && client.contains("Adds a post"), "{client}");
+    assert!(client.contains(r#"Literal["in_progress", "Done", "done", "2 €""#), "{client}");
+    let payment = r#"("giftCard", {type: 0.5})"#;
+    assert_eq!(project.succeed(&["query", "ts", "same-payment", payment]), payment);
     project.check_reuse("ts");
 
     project.succeed(&["put", "t", "x"]);
@@ -130,10 +133,7 @@ fn process_typescript_build_explains_mistakes() {
             "store.get('k');",
             "not available at the top level of a module\n    at <anonymous> (app.ts:2)",
         ),
-        (
-            "export const f = mutation({ returns: t.enum('2xl'), handler: () => '2xl' as const });",
-            "f.2xl cannot",
-        ),
+        ("export const f = mutation({ args: { '2xl': t.bool }, handler() {} });", "f.2xl cannot"),
         (
             "export const f = mutation({ args: { n: t.f64 }, tag: 'n', handler() {} });",
             "its @tag must be",

@@ -93,7 +93,6 @@ async fn random_programs_have_the_same_results_errors_and_fuel_on_any_shard_coun
     let mut expected = vec![];
     for (nodes, shards) in [(1, 1), (2, 3), (1, 40)] {
         let (cluster, client) = start(nodes, shards).await;
-        client.functions().set_fuel_limit("app", Some(1_000_000_000)).await.unwrap();
         for (at, (program, is_dry)) in programs.iter().enumerate() {
             let reply = if *is_dry {
                 program.dry_run(&client).await.unwrap().reply

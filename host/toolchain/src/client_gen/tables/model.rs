@@ -161,13 +161,3 @@ pub(super) fn wrapped(open: &str, items: &[String], close: &str) -> String {
     let items: String = items.iter().map(|item| format!("{indent}    {item},\n")).collect();
     format!("{open}\n{items}{indent}{close}\n")
 }
-
-/// Returns a string literal for Python or TypeScript.
-pub(super) fn quoted(text: &str, quote: char) -> String {
-    let escape = |it: char| match it {
-        _ if it == quote || it == '\\' => format!("\\{it}"),
-        _ if it.is_control() => format!("\\u{:04x}", u32::from(it)),
-        _ => it.into(),
-    };
-    format!("{quote}{}{quote}", text.chars().map(escape).collect::<String>())
-}

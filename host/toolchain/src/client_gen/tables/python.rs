@@ -5,8 +5,8 @@
 use aspen_tables::schema::Index;
 use aspen_tables::types::Type;
 
-use super::model::{Members, Model, Scope, Table, members, quoted, wrapped};
-use crate::client_gen::names::identifier;
+use super::model::{Members, Model, Scope, Table, members, wrapped};
+use crate::client_gen::names::{identifier, quoted};
 use crate::client_gen::python::snake;
 
 const AT: &str = "at: aspen.ReadAt = None";

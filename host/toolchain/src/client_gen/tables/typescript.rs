@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use aspen_tables::schema::{Field, Index, check_name};
 use aspen_tables::types::Type;
 
-use super::model::{Members, Model, Scope, Table, members, quoted, wrapped};
+use super::model::{Members, Model, Scope, Table, members, wrapped};
+use crate::client_gen::names::quoted;
 use crate::client_gen::typescript::{KEYWORDS, camel};
 
 pub(super) fn write(model: &Model<'_>) -> String {

@@ -67,6 +67,8 @@ test('values of every type cross the boundary unchanged', async () => {
     missing: undefined,
   };
   assert.deepEqual(await harness().call('same', value), value);
+  for (const state of ['Done', 'done', '2 €', 'utf8-x61'] as const)
+    assert.equal((await harness().call('same', { ...value, state })).state, state);
   for (const payment of [value.payment, { tag: 'cash' }, { tag: 'card', val: 2n ** 63n }] as const)
     assert.deepEqual(await harness().call('samePayment', { payment }), payment);
 });
@@ -84,7 +86,7 @@ test('derived WIT has the routing, the comments and the names of rows', () => {
     '/// Adds a post, and returns its id. /// @tag author export publish: func(author: string,',
     '/// @read-only export latest: func(author: string, limit: option<u32>) -> result<list<post>,',
     '/// @tag line.shop export replace: func(line: line) -> result<_, string>;',
-    'enum edit-error { no-such-post, too-popular, }',
+    'flags same-rights { read, grant-all, }',
     'record everything {',
   ])
     assert.ok(wit.includes(expected), `${expected}\n${wit}`);
@@ -99,6 +101,40 @@ test('migration that omits a value is refused', async () => {
     harness().call('migrateTicket', { title, assignee });
   await assert.rejects(migrate('spread', 'ann'), /omitted owner; return owner: old.assignee/);
   await assert.rejects(migrate('forget', 'ann'), /omitted votes/);
+  await assert.rejects(migrate('nested'), /omitted notes\[0\].text/);
   await migrate('spread');
   await migrate('discard', 'ann');
+});
+
+const evaluate = (code: string) => harness().call('evaluate', { code });
+
+test('migrated row is read as it will be stored', async () => {
+  const type = `t.list(t.tuple(t.decimal(9, 2), t.f32, t.flags('a', 'b'), t.map(t.option(t.uuid))))`;
+  const id = '0190b5a0-7d7d-7000-8000-0000000000ff';
+  const value = `[['1.5', 0.1, { a: true }, { k: '${id.toUpperCase()}' }]]`;
+  const expected = [['1.50', Math.fround(0.1), { a: true, b: false }, { k: id }]];
+  assert.deepEqual(JSON.parse(await evaluate(`return stored(${type}, ${value})`)), expected);
+});
+
+test('values that would be lost are refused', async () => {
+  for (const note of ['Promise.resolve({})', 'new Date()', '[]', 'new Map()']) {
+    const insert = `tickets.insert({ title: 't', notes: [${note}] })`;
+    await assert.rejects(evaluate(insert), /expected an object with fields/);
+  }
+  const typo = `t.variant({ a: t.option(t.u8) }).write({ tag: 'a', value: 1 })`;
+  await assert.rejects(evaluate(typo), /unknown field value/);
+  await assert.rejects(evaluate('t.record({ constructor: t.option(t.u8) })'), /write Constructor/);
+});
+
+test('thenable is awaited', async () => {
+  assert.equal(await evaluate(`return { then: (resolve) => resolve('done') }`), 'done');
+  await assert.rejects(evaluate(`return { then: (_, reject) => reject(Error('no')) }`), /Error: no/);
+});
+
+test('timer keeps every entry of a map', async () => {
+  const shard = harness();
+  const args = `[{ a: undefined, ['__proto__']: 1 }, { read: undefined }]`;
+  await shard.call('evaluate', { code: `timers.set('{t}', 1, 'saveKeys', ${args}); return ''` });
+  await shard.advance(1);
+  assert.equal(new TextDecoder().decode(shard.get('{t}')), 'a,__proto__');
 });

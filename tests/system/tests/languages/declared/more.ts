@@ -1,6 +1,7 @@
 // Declared functions for declared.test.ts. guide.ts holds the code of functions-typescript.md.
 import { mutation, query, store, t, table, timers } from './aspen-guest/index.ts';
 import { encodeItem } from './aspen-guest/record.ts';
+import { type Column, RowCodec } from './aspen-guest/rows.ts';
 import { migrateRows } from './aspen-guest/tables.ts';
 import { posts } from './guide.ts';
 
@@ -78,7 +79,7 @@ const fields = {
   octets: t.list(t.u8),
   exact: t.tuple(t.decimal(), t.timestamp, t.uuid),
   scores: t.map(t.option(t.s32)),
-  state: t.enum('in_progress', 'Done'),
+  state: t.enum('in_progress', 'Done', 'done', '2 €', 'utf8-x61'),
   rights: t.flags('read', 'grantAll'),
   payment: t.variant({ cash: null, giftCard: t.record({ type: t.f32 }), card: t.u64 }),
   missing: t.option(t.string),
@@ -120,25 +121,49 @@ export function typeErrors(): void {
   query({ args: { shop: t.string }, handler: ({ shp }) => void shp });
   // @ts-expect-error: the row lacks fields.
   query({ returns: lines.row, handler: () => ({ shop: 'a' }) });
+  const part = tickets.scan('a').fields('title', 'votes', 'notes').first()!;
+  // @ts-expect-error: this would erase the owner, which has not been read.
+  tickets.update({ ...part, votes: 1 });
 }
+
+const notes = t.list(t.record({ text: t.option(t.string) }));
 
 /** The title of an old row selects how it is migrated. */
 export const tickets = table('ticket', {
-  fields: { title: t.string, owner: t.option(t.string), votes: t.u32.default(0) },
+  fields: { title: t.string, owner: t.option(t.string), votes: t.u32.default(0), notes },
   tag: 'title',
   renamedFrom: { owner: 'assignee' },
   version: 2,
-  previous: { title: t.string, assignee: t.option(t.string), votes: t.u32 },
+  previous: { title: t.string, assignee: t.option(t.string), votes: t.u32, notes },
   migrate(old) {
     if (old.title === 'spread') return { ...old };
-    if (old.title === 'forget') return { title: old.title, owner: old.assignee };
-    return { title: old.title, owner: undefined, votes: undefined };
+    if (old.title === 'forget') return { title: old.title, owner: old.assignee, notes: old.notes };
+    if (old.title === 'nested') return { ...old, notes: old.notes.map(() => ({})) };
+    return { title: old.title, owner: undefined, votes: undefined, notes: [{ text: undefined }] };
   },
 });
 
 export const migrateTicket = query({
   args: { title: t.string, assignee: t.option(t.string) },
   handler({ title, assignee }) {
-    migrateRows(encodeItem(['ticket', [[title, assignee ?? null, 7n]]]));
+    migrateRows(encodeItem(['ticket', [[title, assignee ?? null, 7n, [['a']]]]]));
   },
+});
+
+export const evaluate = mutation({
+  args: { code: t.string },
+  returns: t.string,
+  tag: '"t"',
+  handler: ({ code }) => new Function('t', 'tickets', 'timers', 'stored', code)(t, tickets, timers, stored),
+});
+
+/** Returns a value as a historical query would see it, if a migration had returned it. */
+function stored(column: Column, value: unknown): string {
+  return JSON.stringify(new RowCodec({ value: column }).complete({ value }).value);
+}
+
+export const saveKeys = mutation({
+  args: { scores: fields.scores, rights: fields.rights },
+  tag: '"t"',
+  handler: ({ scores }) => store.put('{t}', Object.keys(scores).join()),
 });

@@ -2,7 +2,7 @@
 
 from collections import OrderedDict
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import UTC, datetime
 from decimal import Decimal
 from enum import Enum, Flag, auto
 from typing import Generic, Literal, TypeVar
@@ -24,13 +24,13 @@ class Color(Enum):
 class Line:
     shop: str
     id: U64
-    item: str
+    item: UUID
     color: Color
     price: Decimal
-    note: str | None
-    units: U32
-    size: str
-    paid: bool
+    buyer: UUID | None
+    tax: Decimal
+    added: datetime
+    due: datetime
     labels: list[str]
 
 
@@ -45,10 +45,11 @@ class Page(Generic[T]):
 
 @mutation(tag="shop")
 def fill(shop: str, count: U32) -> None:
-    price = Decimal("2.50")
+    item, price, now = UUID(int=255), Decimal("2.50"), datetime.now(UTC)
     for _ in range(count):
         id = lines.next_id(shop)
-        lines.insert(Line(shop, id, "tea", Color.LIGHT_RED, price, None, 1, "s", True, ["a", "b"]))
+        row = Line(shop, id, item, Color.LIGHT_RED, price, item, price, now, now, ["a", "b"])
+        lines.insert(row)
 
 
 @query(tag="shop")
@@ -103,7 +104,7 @@ class Everything:
     exact: tuple[Decimal, datetime | None, UUID]
     scores: dict[str, Color | None]
     lists: tuple[List, ...]
-    currency: Literal["USD", "in_kind"]
+    currency: Literal["USD", "usd", "in_kind", "2 €"]
     rights: Rights
     terms: Cash | Credit
     payments: list[Cash | Tag | GiftCard | None]
@@ -148,10 +149,16 @@ def import_(value: Everything, count: U32 = 3) -> None:
 
 
 @dataclass
+class Note:
+    text: str | None = None
+
+
+@dataclass
 class TicketV1:
     title: str
     assignee: str | None
     votes: U32
+    notes: list[Note]
 
 
 @dataclass
@@ -160,6 +167,7 @@ class Ticket:
     owner: str | None = None
     votes: U32 = 0
     is_open: bool = True
+    notes: list[Note] = field(default_factory=list)
 
 
 def to_ticket(old: TicketV1) -> Ticket:

@@ -46,6 +46,7 @@ class DecoratedTest(unittest.TestCase):
             self.shard.call(more.fill, "a", 250)
         rows = self.shard.call(more.page, "a", limit=1000).items
         self.assertEqual((len(rows), rows[-1].id, rows[-1].color), (1000, 1000, Color.LIGHT_RED))
+        self.assertEqual(rows[-1].buyer, UUID(int=255))
 
     def test_omitted_argument_selects_the_default(self) -> None:
         self.shard.call(more.fill, shop="a", count=3)
@@ -70,7 +71,7 @@ class DecoratedTest(unittest.TestCase):
 
     def test_values_of_every_type_cross_the_boundary_unchanged(self) -> None:
         empty = replace(VALUE, scores={}, lists=(), payments=[], octets=[], rights=Rights(0))
-        other = replace(VALUE, currency="USD", terms=Cash(), outcome=Ok(None), rights=Rights(5))
+        other = replace(VALUE, currency="2 €", terms=Cash(), outcome=Ok(None), rights=Rights(5))
         for value in (VALUE, empty, other):
             self.assertEqual(self.shard.call(more.same, value), value)
 
@@ -102,9 +103,9 @@ class DecoratedTest(unittest.TestCase):
         }.items():
             self.assertRaisesRegex(Fault, message, self.shard.call, more.edges, code)
 
-        code = "decimals += Decimal('1E+20'), Decimal('1E-20'); pairs.move_to_end('a')"
+        code = "decimals += Decimal('1E+20'), Decimal('1E-20'), sum([]); pairs.move_to_end('a')"
         decimals, _, _, pairs = self.shard.call(more.edges, code, "up", None)
-        self.assertEqual((decimals, list(pairs)), ([10**20, Decimal("1E-20")], ["b", "a"]))
+        self.assertEqual((decimals, list(pairs)), ([10**20, Decimal("1E-20"), 0], ["b", "a"]))
 
     def test_error_that_is_an_exception_can_be_raised(self) -> None:
         with self.assertRaises(Err) as refused:
@@ -113,13 +114,15 @@ class DecoratedTest(unittest.TestCase):
 
     def test_migration_that_omits_a_value_is_refused(self) -> None:
         def migrate(code: str, assignee: str | None) -> None:
-            request = json.dumps(["ticket", [[code, assignee, 7]]])
+            request = json.dumps(["ticket", [[code, assignee, 7, [["a"]]]]])
             self.shard.call(more.migrate_ticket, b"\4\0\0\0" + request.encode())
 
         for code, field in [("Ticket('t', votes=1)", "owner"), ("Ticket('t', 'ann')", "votes")]:
             self.assertRaisesRegex(Fault, f"has omitted Ticket.{field}", migrate, code, "ann")
-        migrate("Ticket('t', votes=old.votes)", None)
-        migrate("Ticket('t', None, 0)", "ann")
+        nested = "Ticket('t', None, 0, notes=[Note()])"
+        self.assertRaisesRegex(Fault, "has omitted Note.text", migrate, nested, None)
+        migrate("Ticket('t', votes=old.votes, notes=old.notes)", None)
+        migrate("Ticket('t', None, 0, notes=[Note(None)])", "ann")
 
     def test_derived_wit_has_the_routing_the_comments_and_the_names_of_rows(self) -> None:
         wit = " ".join(Path("build/derived.wit").read_text(encoding="utf-8").split())
@@ -129,6 +132,5 @@ class DecoratedTest(unittest.TestCase):
             "-> result<list<post>, string>;",
             "enum edit-error { no-such-post, too-popular, }",
             "record page-line { items: list<line>, cursor: option<list<u8>>, }",
-            "enum everything-currency { USD, in-kind, }",
         ]:
             self.assertIn(expected, wit)

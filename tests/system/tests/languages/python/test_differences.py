@@ -101,6 +101,7 @@ class DifferencesTest(unittest.TestCase):
         self.check_faults(
             {
                 "import colorsys\n0": "^ModuleNotFoundError.*add `import colorsys` at the top",
+                "try: import plugin\nexcept ImportError: pass\n0": "add `import plugin` at the top",
                 "'a'.encode('koi8-r')": "^LookupError.*koi8-r",
                 "open('rates.csv')": "^PermissionError.*rates.csv.*no files",
                 "os.listdir('.')": "^PermissionError.*os.listdir",
@@ -110,6 +111,7 @@ class DifferencesTest(unittest.TestCase):
             }
         )
         self.assertFalse(self.value("os.path.exists('/')"))
+        self.assertEqual(self.value("try: import absent\nexcept ImportError: pass\n0"), 0)
 
     def test_system_call_of_c_code_aborts(self) -> None:
         query = "sqlite3.connect(':memory:').execute('select current_date').fetchone()"

@@ -57,7 +57,8 @@ class HarnessTest(unittest.TestCase):
         # Without the SDK and the imports of probes.py, it takes 11 million.
         shard = Harness()
         shard.call("same_u32", 1)
-        self.assertIn(shard.fuel, range(1, 18_000_000))
+        # Most of it pays for memory, and 3.1 million of that for the reserve in the heap.
+        self.assertIn(shard.fuel, range(1, 21_000_000))
 
     def test_every_wit_type_passes_in_both_directions(self) -> None:
         shard = Harness()

@@ -23,6 +23,6 @@ def zone(hours: int) -> bytes:
 
 Path("wheels").mkdir()
 for version in ("1.0", "2.0"):
-    write("pinned", version, {"pinned.py": f"VERSION = {version!r}\n"})
+    write("pinned", version, {"pinned.py": f"VERSION = {version!r}\n", "plugin.py": ""})
 zones = {"tzdata/zoneinfo/East": zone(9), "tzdata/zoneinfo/West": zone(-5)}
 write("tzdata", "1.0", {"tzdata/__init__.py": "", "tzdata/zoneinfo/__init__.py": "", **zones})

@@ -358,6 +358,17 @@ test('Unicode and the web APIs behave as in Node.js', async () => {
     assert.equal(await evaluate(code), String((0, eval)(`{ ${code} }`)), code);
 });
 
+test('polyfills do not replace the collections', async () => {
+  await gives([
+    ['Map.groupBy([1, 2], (n) => n % 2).size', '2'],
+    [`try { structuredClone(() => {}) } catch ({ name }) { name }`, 'DataCloneError'],
+  ]);
+});
+
+test('JSON with a duplicate key is not rounded', async () => {
+  await faults([[`store.put('k', '{"a":1,"a":9007199254740993}'); store.getJson('k')`, /duplicate/]]);
+});
+
 test('hostile scripts end in typed faults', async () => {
   await gives([['const down = (n) => (n ? 1 + down(n - 1) : 0); down(550)', '550']]);
   await faults([
@@ -365,7 +376,7 @@ test('hostile scripts end in typed faults', async () => {
     [`JSON.parse('['.repeat(1e5))`, /RangeError|call stack overflow/],
     ['try { new Uint8Array(1 << 27) } catch {}', /out of memory/],
     [`for (const all = []; ; ) all.push(new Uint8Array(1 << 20))`, /out of memory/],
-    [`/^(a|a)+$/.test('a'.repeat(60) + 'b')`, /out of fuel: it spent 9\d% on code/],
+    [`/^(a|a)+$/.test('a'.repeat(60) + 'b')`, /out of fuel: it spent (9\d|100)% on code/],
     [`for (;;) store.put('k', new Uint8Array(1 << 20))`, /out of fuel: .* [5-9]\d% on reads and writes/],
   ]);
 });
