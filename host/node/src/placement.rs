@@ -23,7 +23,7 @@ mod version_gate;
 mod zones;
 
 pub use address::{announce_address, handle_address_change, is_running, with_current_addresses};
-pub use bootstrap::{bootstrap_map, create_group, is_served};
+pub use bootstrap::{bootstrap_map, create_system_group, is_served};
 #[cfg(test)]
 pub use change::{Joining, change};
 pub use change::{can_dial, check_invitation, check_proof, join, place};

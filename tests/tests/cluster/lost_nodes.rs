@@ -185,3 +185,18 @@ async fn removal_that_waits_for_a_lost_node_is_not_sent_again() {
     assert_eq!(refused.kind(), ErrorKind::FailedPrecondition, "{refused}");
     cluster.stop().await;
 }
+
+/// Regression test: only one member created each new group, so the job waited for that node.
+#[tokio::test(flavor = "multi_thread")]
+async fn growth_ends_although_one_node_starts_none_of_the_new_replicas() {
+    let (cluster, client) = start(3, 3).await;
+    let states = cluster.directory(2);
+    assert!(states.join("shard-0").is_dir());
+    for shard in 1..4 {
+        std::fs::write(states.join(format!("shard-{shard}")), "not a directory").unwrap();
+    }
+    reshard(&cluster, &client, 4).await;
+    assert!(node(&cluster, 3).shard_status(S1).is_none_or(|status| status.keys == 0));
+    assert_filled(&client, "first").await;
+    cluster.stop().await;
+}

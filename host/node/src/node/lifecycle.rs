@@ -176,7 +176,7 @@ impl ShardedRaftNode {
         let placement = Placement::initial(members(), shards, factor);
         let placement = placement.context(PlacementSnafu)?;
         if let Some(system) = node.replica(ShardId::SYSTEM) {
-            placement::create_group(&system, members().collect()).await?;
+            placement::create_system_group(&system, members().collect()).await?;
         }
         node.tasks().spawn(placement::bootstrap_map(Arc::downgrade(node), placement));
         Ok(())

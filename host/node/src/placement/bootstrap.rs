@@ -1,7 +1,8 @@
 //! Bootstraps the cluster and its Raft groups.
 //!
-//! Guarantees that creating a cluster or group is idempotent, so a crash only causes a delay. Out
-//! of scope: choosing the node that creates each group (`target.rs`).
+//! Guarantees that creating a cluster or group is idempotent, so a crash only causes a delay. A
+//! shard's group needs only a quorum of its first members. Out of scope: choosing the node that
+//! campaigns first (`target.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use aspen_core::ids::{NodeId, ShardId};
 use aspen_core::placement::{PLACEMENT_KEY, Placement};
 use aspen_protocol::PROTOCOL_VERSION;
+use openraft::BasicNode;
 use snafu::ResultExt;
 use tokio::time::{sleep, timeout};
 
@@ -20,8 +22,8 @@ use crate::replica::Replica;
 use crate::replication::LocalNode;
 use crate::replication::system::{update_with, write_of};
 
-/// Creates the Raft group of a replica's shard, unless the group exists.
-pub async fn create_group(
+/// Creates the system group, unless it exists.
+pub async fn create_system_group(
     replica: &Replica,
     members: Vec<(NodeId, String)>,
 ) -> Result<(), NodeError> {
@@ -30,10 +32,32 @@ pub async fn create_group(
     if started.boxed().context(RaftSnafu { what })? {
         return Ok(());
     }
-    let member = |(id, address): (NodeId, String)| (id.get(), openraft::BasicNode::new(address));
-    let members: BTreeMap<u64, openraft::BasicNode> = members.into_iter().map(member).collect();
-    replica.raft.initialize(members).await.boxed().context(RaftSnafu { what })?;
+    replica.raft.initialize(raft_nodes(members)).await.boxed().context(RaftSnafu { what })?;
     Ok(())
+}
+
+/// Gives this node's replica of `shard` its first membership, if the node is one of the group's
+/// first members and has never opened the replica.
+///
+/// The map may be stale. A first member that starts this late cannot win an election, because every
+/// later membership was committed by a quorum that remembers a longer log (see `reconcile.rs`).
+pub async fn bootstrap_shard(node: &LocalNode, shard: ShardId) -> Result<(), NodeError> {
+    let map = node.map();
+    let Some(replicas) = map.placement.replicas(shard) else { return Ok(()) };
+    let log = node.opener().log.shard(shard);
+    let is_first_member = replicas.changes == 0 && replicas.now.contains(&node.id());
+    let is_new = log.is_unused() && !node.opener().dir(shard).exists();
+    if !is_first_member || !is_new || log.generation() != replicas.generation {
+        return Ok(());
+    }
+    let mut members = map.replicas(shard);
+    members.retain(|(id, _)| replicas.now.contains(id));
+    let written = log.bootstrap(raft_nodes(members)).await;
+    written.boxed().context(RaftSnafu { what: "cannot create the shard's Raft group" })
+}
+
+fn raft_nodes(members: Vec<(NodeId, String)>) -> BTreeMap<u64, BasicNode> {
+    members.into_iter().map(|(id, address)| (id.get(), BasicNode::new(address))).collect()
 }
 
 /// Writes the map and the protocol version of a new cluster, unless they have already been written.

@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use crate::error::NodeError;
 use crate::limits::{HOST_WAIT, LEADER_RETRY, PREPARE_WAIT};
 use crate::peer::{LeaderReply, LeaderRequest, Members, parse_address};
+use crate::placement::bootstrap::bootstrap_shard;
 use crate::placement::recover::{LostState, WAITS_FOR_SNAPSHOT, recover};
 use crate::replication::{LocalNode, send_to_leader};
 
@@ -108,6 +109,7 @@ pub async fn host(node: &Arc<LocalNode>, shard: ShardId, epoch: u64) -> bool {
 /// Opens the replica of `shard`. A replica that has lost its state waits for a copy from its peers,
 /// if it has any. Without peers, it discards the changes that it cannot rebuild.
 pub async fn open_replica(node: &Arc<LocalNode>, shard: ShardId) -> Result<(), NodeError> {
+    bootstrap_shard(node, shard).await?;
     let mut opened = node.opener().open(shard).await;
     if let Err(NodeError::Store { source: StoreError::ChangeLogLost { purged, .. } }) = &opened
         && is_only_replica(node, shard, *purged)?

@@ -4,7 +4,7 @@
 //! condition                              actor                action
 //! the map has replaced the group         this node            deletes its replica and its vote
 //! assigned replica is missing            this node            opens an empty one
-//! this is the shard's bootstrap node     this node            creates the Raft group
+//! a new group has had no election        its first candidate  campaigns
 //! membership differs from the target     the shard's leader   learners, catch-up, joint change
 //! the leader is leaving                  the shard's leader   transfers leadership first
 //! local replica is no longer assigned    this node            checks with the leader, deletes it
@@ -38,10 +38,9 @@ use tokio::time::sleep;
 
 use crate::limits::{CONCURRENT_MOVES_MAX, RECONCILE_INTERVAL};
 use crate::peer::PlacementMap;
-use crate::placement::bootstrap::create_group;
 use crate::placement::host::{clear, discard_replaced, is_being_opened, open};
 use crate::placement::reconfigure::reconfigure;
-use crate::placement::target::{TargetMembers, bootstrap_node, is_copied, responsive};
+use crate::placement::target::{TargetMembers, first_candidate, is_copied, responsive};
 use crate::placement::zones::spread;
 use crate::replica::Replica;
 use crate::replication::{LocalNode, ShardJobs};
@@ -60,8 +59,8 @@ enum Step {
     Discard,
     /// Open the replica.
     Open,
-    /// Create the Raft group.
-    Bootstrap(Arc<Replica>),
+    /// Start a new group's first election, without waiting for a timeout.
+    Campaign(Arc<Replica>),
     /// Change the membership.
     Reconfigure(Arc<Replica>),
     /// Delete the replica.
@@ -88,8 +87,8 @@ enum Step {
 ///
 /// Membership changes only through Raft joint consensus, after the new members have caught up and
 /// while a quorum of the target membership is up to date. Once asked to host a replica, a node does
-/// not act on an older map. Only one of a shard's initial replicas, chosen round-robin by shard,
-/// creates the Raft group (`bootstrap_node`), and only while the initial placement is unchanged.
+/// not act on an older map. Each of a shard's first replicas starts with the same membership
+/// (`bootstrap_shard`), but only while the initial placement is unchanged.
 ///
 /// A node is removed by moving its replicas to the responsive nodes with the fewest replicas. If no
 /// other node is available, the replicas are dropped. The drained node is then removed from the map
@@ -174,8 +173,8 @@ fn due(node: &LocalNode, map: &PlacementMap, shard: ShardId, copying: &mut usize
     if replica.reader.failed().is_some() {
         return None;
     }
-    if bootstrap_node(map, shard) == Some(node.id()) && replica.members().is_empty() {
-        return Some(Step::Bootstrap(replica));
+    if first_candidate(map, shard) == Some(node.id()) && replica.awaits_first_election() {
+        return Some(Step::Campaign(replica));
     }
     if !node.leads(shard) {
         return None;
@@ -206,9 +205,9 @@ impl Step {
             Step::Open => {
                 open(node, shard).await;
             }
-            Step::Bootstrap(replica) => {
-                if let Err(error) = create_group(&replica, map.replicas(shard)).await {
-                    tracing::error!("cannot create {shard}: {error}");
+            Step::Campaign(replica) => {
+                if let Err(error) = replica.raft.trigger().elect(false).await {
+                    tracing::debug!("{shard}: cannot campaign: {error}");
                 }
             }
             Step::Reconfigure(replica) => {

@@ -100,15 +100,11 @@ pub fn has_unresponsive_voter(replica: &Replica, mut voters: impl Iterator<Item 
         && voters.any(|id| id.get() != me && !in_contact.contains(&id))
 }
 
-/// Returns the node that creates a new shard's Raft group. The choice rotates by shard, because
-/// that node becomes the first leader.
-pub fn bootstrap_node(map: &PlacementMap, shard: ShardId) -> Option<NodeId> {
+/// Returns the node that campaigns first in a new shard's Raft group. The choice rotates by shard,
+/// because that node usually becomes the first leader.
+pub fn first_candidate(map: &PlacementMap, shard: ShardId) -> Option<NodeId> {
     let replicas = map.placement.replicas(shard).filter(|replicas| replicas.changes == 0)?;
-    // If that node fails before it has created the group, removing it passes the task on.
-    let stays = |node: &NodeId| map.placement.nodes.get(node).is_some_and(|it| !it.leaves);
-    let first = usize::from(shard.get()) % replicas.now.len().max(1);
-    let mut rotated = replicas.now.iter().cycle().skip(first).take(replicas.now.len()).copied();
-    rotated.find(stays).or(replicas.now.get(first).copied())
+    replicas.now.get(usize::from(shard.get()) % replicas.now.len().max(1)).copied()
 }
 
 /// Returns true if a shard that this node leads is being copied to another node.

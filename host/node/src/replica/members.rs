@@ -84,6 +84,15 @@ impl Replica {
         membership.nodes().map(member).collect()
     }
 
+    /// Returns true if this replica is a voter of a new group, and has seen no election.
+    pub fn awaits_first_election(&self) -> bool {
+        let me = *self.raft.node_id();
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let mut voters = metrics.membership_config.membership().voter_ids();
+        metrics.vote.leader_id.term == 0 && voters.any(|id| id == me)
+    }
+
     /// Returns the number of voters, using the new configuration during a joint consensus
     /// membership change.
     pub fn voter_count(&self) -> usize {

@@ -4,6 +4,7 @@
 //! vote and last log position are retained for as long as its group exists. Out of scope: reads
 //! (`read.rs`) and disk writes (`writer.rs`).
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,8 +13,11 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::function::Histogram;
 use aspen_core::ids::LayoutId;
 use aspen_core::sync::Mutex;
+use openraft::alias::LeaderIdOf;
+use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::{LogIdOptionExt, OptionalSend};
+use openraft::vote::RaftLeaderId;
+use openraft::{BasicNode, LogIdOptionExt, OptionalSend};
 use tokio::sync::{mpsc, oneshot};
 
 use super::failure::Failure;
@@ -131,6 +135,25 @@ impl ShardLog {
     pub async fn record_acknowledged(&self, acknowledged: LogId) -> io::Result<()> {
         let tail = self.tail.clone();
         self.log.request(|done| LogRequest::RecordAcknowledged { tail, acknowledged, done }).await
+    }
+
+    /// Returns true if the replica has never had an entry or a vote in this generation.
+    pub fn is_unused(&self) -> bool {
+        let memory = self.tail.memory.lock();
+        memory.last().is_none() && memory.vote.is_none() && memory.acknowledged.is_none()
+    }
+
+    /// Durably writes a new group's first entry, which lists its `voters` and their addresses. Must
+    /// be called before Raft starts. Every first member writes the same entry, as in etcd, so any
+    /// quorum of them can elect a leader.
+    pub async fn bootstrap(&self, voters: BTreeMap<u64, BasicNode>) -> io::Result<()> {
+        assert!(self.is_unused(), "a group would be created twice");
+        let first = LogId::new(LeaderIdOf::<TypeConfig>::new(0, 0), 0);
+        let entries = vec![RaftEntry::new_membership(first, voters.into())];
+        let append = self.tail.memory.lock().append(&entries);
+        let tail = self.tail.clone();
+        self.log.send(LogRequest::Append { tail, entries, append, done: None }).await?;
+        self.sync().await
     }
 
     /// Waits until all earlier changes are durable.
