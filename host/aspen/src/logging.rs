@@ -15,9 +15,9 @@ use crate::cli::{Cli, Command, LogFormat};
 use crate::failure::Failure;
 
 /// Modules that are silent unless the filter names their crate. openraft reports routine events as
-/// errors, such as an unreachable peer or a request to a stopping replica, and iroh reports its
-/// socket closing at exit. Aspen logs the events that matter itself.
-const SILENT_MODULES: [&str; 2] = ["openraft", "iroh::socket"];
+/// errors, such as an unreachable peer or a request to a stopping replica, and iroh and its QUIC
+/// library report the socket closing at exit. Aspen logs the events that matter itself.
+const SILENT_MODULES: [&str; 3] = ["openraft", "iroh::socket", "noq::connection"];
 
 /// The lines that a server buffers while standard error is blocked: a few megabytes.
 const BUFFERED_LINES_MAX: usize = 16_384;
@@ -77,8 +77,9 @@ mod tests {
 
     #[test]
     fn library_is_silent_unless_the_filter_names_it() {
-        assert_eq!(silence_libraries("info"), "iroh::socket=off,openraft=off,info");
-        assert_eq!(silence_libraries("iroh=debug"), "openraft=off,iroh=debug");
+        let all = "noq::connection=off,iroh::socket=off,openraft=off,info";
+        assert_eq!(silence_libraries("info"), all);
+        assert_eq!(silence_libraries("iroh=debug"), "noq::connection=off,openraft=off,iroh=debug");
         for filter in ["", "warn,", "openraft::core=debug"] {
             EnvFilter::try_new(silence_libraries(filter)).unwrap();
         }
