@@ -75,6 +75,11 @@ impl DiskSpace {
         self.free >= bytes.saturating_add(2 * JOURNAL_BYTES as u64)
     }
 
+    /// Returns true if half of the margin that [`Self::fits`] leaves has been used.
+    pub(crate) fn is_nearly_full(self) -> bool {
+        self.free < self.needed(0) / 2
+    }
+
     /// Reduces a size that would be too large a part of this disk.
     pub(crate) fn scaled(self, bytes: u64) -> u64 {
         bytes.min(self.total / SMALL_DISK_DIVISOR)

@@ -194,11 +194,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let claim = shared.throttle.space().claim(&shared.dir, bytes);
         let can_start = force || claim.is_some();
         let handle = Arc::downgrade(&self.handle);
-        can_start.then_some(SnapshotBuilder { handle, is_awaited: force, _claim: claim })
+        can_start.then_some(SnapshotBuilder { handle, is_awaited: force, claim })
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder { handle: Arc::downgrade(&self.handle), is_awaited: true, _claim: None }
+        SnapshotBuilder { handle: Arc::downgrade(&self.handle), is_awaited: true, claim: None }
     }
 
     async fn install_snapshot(

@@ -17,8 +17,6 @@
 //! [`crate::ShardLog::fit`]).
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use aspen_core::sync::Mutex;
 
@@ -124,7 +122,7 @@ impl Snapshots {
         &self,
         from: &Path,
         throttle: &IoThrottle,
-        is_interrupted: Arc<AtomicBool>,
+        is_interrupted: impl Fn() -> bool + Send + 'static,
     ) -> Result<Snapshot, StoreError> {
         // Pin all segments, because the ones that the copy refers to are not known until the copy
         // is complete.
@@ -132,9 +130,8 @@ impl Snapshots {
         let path = self.fresh("snapshot");
         let failed = || state_error("creating a snapshot", from);
         let mut db = state::open_read_only(from).map_err(failed())?;
-        let meta =
-            state::copy(&mut db, &path, throttle, move || is_interrupted.load(Ordering::Relaxed))
-                .and_then(|()| state::close(db).and_then(|()| read_meta(&path)).map_err(failed()));
+        let meta = state::copy(&mut db, &path, throttle, is_interrupted)
+            .and_then(|()| state::close(db).and_then(|()| read_meta(&path)).map_err(failed()));
         if meta.is_err() {
             // Remove the partial copy so that a full disk does not stay full.
             files::remove(&path)?;

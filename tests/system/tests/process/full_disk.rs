@@ -1,11 +1,16 @@
 //! Fills a node's disk, and recovers as `docs/operations/full-disk.md` describes.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aspen_client::{Client, ConsumerOptions, KeyRange, WatchFrom};
+use aspen_core::ids::{LayoutId, NodeId, ShardId};
+use aspen_functions::WasmFunctions;
+use aspen_store::{Identity, Log, StateConfig, StateMachine};
 use aspen_testbed::SmallDisk;
 use futures::future::try_join_all;
+use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use tokio_real::time::timeout;
 
 use crate::process::server::{Server, path, run};
@@ -73,6 +78,36 @@ fn process_node_reclaims_space_after_another_process_fills_the_disk() {
         space.f_bavail * space.f_frsize > 35 << 20
     });
     server.interrupt();
+}
+
+#[test]
+fn process_snapshot_waits_if_another_process_takes_its_disk_space() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(directory.path(), 16).unwrap();
+    let config = StateConfig {
+        dir: disk.path().join("shard"),
+        shard: ShardId::new(0),
+        router: Default::default(),
+        generation: LayoutId::FIRST,
+        identity: Identity { cluster: 1, node: NodeId::new(1) },
+        purged: None,
+        memory: Default::default(),
+    };
+    let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
+    let log_directory = tempfile::tempdir().unwrap();
+    let throttle = Log::open(log_directory.path(), config.identity).unwrap().throttle();
+    let (mut machine, reader) = StateMachine::open(config, functions, throttle.clone()).unwrap();
+    let runtime = tokio_real::runtime::Runtime::new().unwrap();
+    let mut builder = runtime.block_on(machine.try_create_snapshot_builder(false)).unwrap();
+
+    disk.fill();
+    let building = runtime.spawn(async move { builder.build_snapshot().await });
+    eventually("the snapshot waits", || {
+        assert_eq!(reader.failed(), None);
+        throttle.space().take_deferred()
+    });
+    disk.remove_filler();
+    runtime.block_on(building).unwrap().unwrap();
 }
 
 #[test]
