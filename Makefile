@@ -30,7 +30,7 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .NOTPARALLEL:
 .PHONY: help demo test sim test-system setup test-all engine golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
-  bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
+  bench-forum bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
   bench-analytics bench-languages test-arm system-build system-tools guest-toolchain
 
 help:
@@ -142,6 +142,11 @@ bench: guest-toolchain
 bench-languages: guest-toolchain
 	cargo build --release --locked --workspace --bin aspen --lib
 	python3 benches/suite languages $(if $(BASE),--base $(BASE)) $(ARGS)
+
+##   bench-forum  compare the reads of examples/forum with PostgreSQL
+bench-forum: guest-toolchain
+	cargo build --release --locked --workspace --bin aspen --lib
+	python3 benches/suite forum $(ARGS)
 
 ##   bench-tpcc   compare with PostgreSQL on examples/tpcc, and write docs/tpcc.md
 ##   bench-transfers  the same for cross-shard transfers, and docs/transfers.md

@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 
 import analytics
+import forum
 import growth
 import languages
 import pages
@@ -112,6 +113,14 @@ def parse():
     ).add_argument(
         "guests", nargs="*", metavar="GUEST", help=f"{', '.join(languages.GUESTS)}; all by default")
     command(
+        "forum", "compare the CPU time of the forum's reads with PostgreSQL's", data, rounds[0],
+        ("--seconds", positive(int), 2, "duration of a measurement"),
+        ("--aspen", path, ROOT / "target/release/aspen", "the server, beside its libraries"),
+        comparison[0],
+        ("--replicas", positive(int), 1, "number of Aspen's nodes"),
+    ).add_argument(
+        "shards", nargs="*", type=positive(int), metavar="SHARDS", help="1 and 4 by default")
+    command(
         "scale", "measure three nodes that have more data than memory", *common,
         ("--keys", positive(int), 20_000_000, "number of keys"),
         ("--memory", positive(int), 2048, "each node's memory in MiB, including the page cache"),
@@ -189,7 +198,10 @@ def write(path, text):
 
 def main():
     options = parse()
-    actions = {"run": revisions.compare, "languages": languages.compare, "train": train.train}
+    actions = {
+        "run": revisions.compare, "languages": languages.compare, "forum": forum.compare,
+        "train": train.train,
+    }
     if action := actions.get(options.command):
         with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:
             action(options, Path(directory))

@@ -67,7 +67,7 @@ def measure_cell(store, cell, number, trials):
     return result
 
 
-def install_peers(options):
+def install_servers(options):
     if not options.peers:
         prefix = ROOT / "target/tools/peers"
         options.peers = prefix / "bin"
@@ -76,6 +76,10 @@ def install_peers(options):
                 raise Failure("install micromamba, or pass the other stores' binaries with --peers")
             log(f"installing {', '.join(PACKAGES)}")
             run("micromamba", "create", "--yes", "-p", prefix, "-c", "conda-forge", *PACKAGES)
+
+
+def install_peers(options):
+    install_servers(options)
     if not options.peer_load:
         build = ("build", "--release", "--locked", "--target-dir", ROOT / "target/peers")
         run("cargo", *build, cwd=ROOT / "benches/peers", stderr=None)

@@ -19,7 +19,7 @@ pub(crate) use self::wasm::*;
 mod wasm {
     use core::sync::atomic::{AtomicU64, Ordering};
 
-    use aspen_tables::{TableError, TableErrorKind};
+    use aspen_tables::{Constraint, TableError, TableErrorKind};
 
     use self::aspen::function::{store, tables};
     use crate::record::{Item, Page, Versioned};
@@ -61,7 +61,9 @@ mod wasm {
     ) -> Result<Vec<u8>, TableError> {
         tables::execute(name, operation, input).map_err(|error| match error {
             tables::TableError::Invalid(message) => TableErrorKind::Invalid.error(message),
-            tables::TableError::Duplicate(message) => TableErrorKind::Duplicate.error(message),
+            tables::TableError::Duplicate(tables::Violation { message, index, fields }) => {
+                Constraint { index, fields }.error(message)
+            }
             tables::TableError::NotFound(message) => TableErrorKind::NotFound.error(message),
         })
     }

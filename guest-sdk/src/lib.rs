@@ -76,9 +76,9 @@ pub use aspen_guest_macros::component;
 pub use aspen_guest_macros::flags_column;
 #[doc(hidden)]
 pub use aspen_tables::scalar;
-pub use aspen_tables::scalar::{Decimal, Timestamp, Uuid};
+pub use aspen_tables::scalar::{Date, Decimal, Timestamp, Uuid};
 pub use aspen_tables::{chrono, rust_decimal, uuid};
-pub use table::{Column, Row, Table};
+pub use table::{Column, Row, Table, any_of};
 #[doc(hidden)]
 pub use wit_bindgen;
 

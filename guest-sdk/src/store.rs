@@ -36,7 +36,7 @@ pub fn exists(key: impl AsRef<[u8]>) -> bool {
     imports::exists(key.as_ref())
 }
 
-/// Creates or replaces a key. A call writes at most 1,024 keys and 4 MiB of keys and values.
+/// Creates or replaces a key. A call writes at most 16,384 keys and 4 MiB of keys and values.
 pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
     range::record_write(key.as_ref());
     imports::put(key.as_ref(), value.as_ref());

@@ -11,6 +11,7 @@
 mod faults;
 mod keys;
 mod records;
+mod selections;
 mod state_machine;
 mod store;
 mod tables;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use aspen_guest::table::{Bytes, TableErrorKind};
 use aspen_guest::testing::Harness;
-use aspen_guest::{Column, Decimal, Table, Timestamp, Uuid, store};
+use aspen_guest::{Column, Date, Decimal, Table, Timestamp, Uuid, store};
 use aspen_tables::schema::Schema;
 use serde_json::{Value as Json, json};
 
@@ -50,8 +50,8 @@ aspen_guest::bitflags! {
 
 #[derive(Debug, Column)]
 enum Status {
-    Waiting,
     Held,
+    Waiting,
 }
 
 #[derive(Debug, Column)]
@@ -173,6 +173,64 @@ fn decimals_sort_by_value_and_sum_exactly() {
         let times = [-1_001, -1_000, -999].map(Timestamp::from_timestamp_nanos);
         assert_eq!(times.map(|time| since(time).count()), [1, 1, 0]);
         assert_eq!(Sample::prices("g").sum().to_string(), "9999999999999999.98");
+    });
+}
+
+#[derive(Debug, Column)]
+enum Priority {
+    Low,
+    Normal,
+    High,
+}
+
+#[derive(Debug, Table)]
+#[table(tag = account, key = amount)]
+#[index(by_due = desc(due))]
+#[index(by_priority = priority)]
+#[sum(owed, of = amount)]
+struct Debt {
+    account: u8,
+    #[column(precision = 28, scale = 2)]
+    amount: Decimal,
+    due: Date,
+    priority: Priority,
+}
+
+const AMOUNTS: [&str; 3] =
+    ["-12345678901234567890123456.78", "0.01", "99999999999999999999999999.99"];
+
+fn insert_debts() {
+    let dates = ["9999-12-31", "0001-01-01", "2028-02-29"];
+    let priorities = [Priority::High, Priority::Low, Priority::Normal];
+    for ((amount, due), priority) in AMOUNTS.into_iter().zip(dates).zip(priorities) {
+        let amount = amount.parse().unwrap();
+        Debt { account: 1, amount, due: due.parse().unwrap(), priority }.insert().unwrap();
+    }
+}
+
+#[test]
+fn decimal_of_28_digits_is_a_key_a_bound_and_a_summand() {
+    Harness::new().run(|| {
+        insert_debts();
+        let [low, _, high] = AMOUNTS.map(|text| text.parse::<Decimal>().unwrap());
+        assert_eq!(Debt::get(1, high).unwrap().amount, high);
+        let below = Debt::scan(1).range(low..high).map(|debt| debt.amount.to_string());
+        assert_eq!(Vec::from_iter(below), AMOUNTS[..2]);
+        assert_eq!(Debt::owed(1).sum().to_string(), "87654321098765432109876543.22");
+    });
+}
+
+#[test]
+fn dates_sort_by_day_and_enums_as_declared() {
+    Harness::new().run(|| {
+        insert_debts();
+        let dates = Debt::by_due(1).map(|debt| debt.due.to_string());
+        assert_eq!(Vec::from_iter(dates), ["9999-12-31", "2028-02-29", "0001-01-01"]);
+        let urgent = Debt::by_priority(1).range(Priority::Normal..).map(|debt| debt.priority);
+        assert_eq!(format!("{:?}", Vec::from_iter(urgent)), "[Normal, High]");
+
+        let debt = Debt { due: Date::MAX, ..Debt::scan(1).first().unwrap() };
+        assert_eq!(debt.upsert().unwrap_err().kind(), TableErrorKind::Invalid);
     });
 }
 

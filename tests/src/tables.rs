@@ -4,15 +4,16 @@
 //! values with the code that maintains and checks indexes.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aspen_client::{Client, Error, Item, KeyRange, ReadAt, ScanOptions, TransactionBuilder, Val};
 use aspen_core::placement::{copy_tag, descriptor_key};
 use aspen_tables::component::append_schemas;
 use aspen_tables::descriptor::{Descriptor, IndexDescriptor, TableState};
 use aspen_tables::guest::Operation;
-use aspen_tables::schema::{IndexKind, Schema};
+use aspen_tables::schema::{Field, Index, IndexKind, Schema};
 use aspen_tables::tuple;
+use aspen_tables::types::Type;
 use aspen_tables::value::Value;
 use bytes::Bytes;
 use futures::future::{join, join_all};
@@ -23,6 +24,18 @@ pub const ITEM: &str = "item";
 
 /// The indexes that a version may declare.
 pub const INDEXES: [&str; 5] = ["by_color", "by_price", "revenue", "colors", "by_code"];
+
+/// The indexes that a version with labels may declare.
+pub const LABELED_INDEXES: [&str; 8] = [
+    "by_color",
+    "by_price",
+    "revenue",
+    "all_prices",
+    "colors",
+    "all_colors",
+    "by_label",
+    "by_code",
+];
 
 /// Returns a declaration with some of [`INDEXES`]. Version 2 renames `price` to `cents`.
 pub fn schema(version: u32, indexes: &[&str]) -> Schema {
@@ -49,6 +62,27 @@ pub fn schema(version: u32, indexes: &[&str]) -> Schema {
     let mut schema = Schema::parse(schema.to_string().as_bytes()).unwrap();
     schema.fields[4].renamed_from.extend((version > 1).then(|| "price".into()));
     schema.indexes.retain(|index| indexes.contains(&index.name.as_str()));
+    schema
+}
+
+/// Like [`schema`], with a list of `labels` as the last field, and some of [`LABELED_INDEXES`].
+pub fn labeled_schema(version: u32, indexes: &[&str]) -> Schema {
+    let mut schema = schema(version, indexes);
+    let labels = Field::new("labels", Type::List(Type::String.into()));
+    if let Some(previous) = &mut schema.previous {
+        previous.fields.push(labels.clone());
+    }
+    schema.fields.push(labels);
+
+    let price = &schema.fields[4].name;
+    let added = json!([
+        {"name": "all_prices", "kind": "index", "fields": [price], "table_wide": true},
+        {"name": "all_colors", "kind": "count", "fields": ["color"], "table_wide": true},
+        {"name": "by_label", "kind": "index", "fields": ["labels"]},
+    ]);
+    let mut added: Vec<Index> = serde_json::from_value(added).unwrap();
+    added.retain(|index| indexes.contains(&index.name.as_str()));
+    schema.indexes.append(&mut added);
     schema
 }
 
@@ -204,7 +238,7 @@ async fn audit_layout(client: &Client) -> Result<BTreeMap<u32, Vec<Value>>, Erro
         assert_eq!(items.len(), expected, "tables: a job left keys behind");
     }
     let values = |(_, row): (_, Value)| {
-        let names = ["shop", "id", "color", "code", "price", "cents"];
+        let names = ["shop", "id", "color", "code", "price", "cents", "labels"];
         let values: Vec<_> = names.iter().filter_map(|name| row.get(name).cloned()).collect();
         (integer(&values[1]) as u32, values)
     };
@@ -233,22 +267,14 @@ fn audit_index(items: &[Item], rows: &[(&[u8], Value)], entry: &IndexDescriptor)
             let former = || row.get("price").filter(|_| name == "cents");
             row.get(name).or_else(former).expect("tables: a row lacks an indexed field")
         };
-        let (tag, id) = pointer.split_at("{s0}".len());
-        // Tests avoid the values that need escaping in a tag.
-        let mut key = if index.global { b"={".to_vec() } else { tag.to_vec() };
-        match field(&index.fields[0]) {
-            Value::Null => continue,
-            Value::Text(text) => tuple::append_string(&mut key, tuple::TEXT, text.as_bytes()),
-            number => tuple::append_integer(&mut key, false, integer(number) as u64),
-        }
-        key.extend(index.global.then_some(b'}'));
-        match &index.kind {
-            IndexKind::Index => entries.push(([&key, id].concat(), *pointer)),
-            IndexKind::Unique => entries.push((key, *pointer)),
-            IndexKind::Count => groups.entry(key).or_default()[0] += 1,
-            IndexKind::Sum(summed) => {
-                let group = groups.entry(key).or_default();
-                *group = [group[0] + 1, group[1] + integer(field(summed))];
+        for key in entry_keys(index, pointer, field(&index.fields[0])) {
+            match &index.kind {
+                IndexKind::Index | IndexKind::Unique => entries.push((key, *pointer)),
+                IndexKind::Count => groups.entry(key).or_default()[0] += 1,
+                IndexKind::Sum(summed) => {
+                    let group = groups.entry(key).or_default();
+                    *group = [group[0] + 1, group[1] + integer(field(summed))];
+                }
             }
         }
     }
@@ -266,6 +292,54 @@ fn audit_index(items: &[Item], rows: &[(&[u8], Value)], entry: &IndexDescriptor)
         let stored: Vec<_> = under(items, &part).map(|(key, row)| (key.to_vec(), row)).collect();
         assert_eq!(stored, entries, "tables: {name} differs from the rows");
     }
+}
+
+/// Returns the keys of a row's entries or groups in an index on one field, which has this value.
+fn entry_keys(index: &Index, pointer: &[u8], value: &Value) -> BTreeSet<Vec<u8>> {
+    let (tag, id) = pointer.split_at("{s0}".len());
+    let values = match value {
+        Value::List(elements) => &elements[..],
+        scalar => std::slice::from_ref(scalar),
+    };
+    let mut keys = BTreeSet::new();
+    for value in values {
+        let mut fields = vec![];
+        match value {
+            Value::Null => continue,
+            Value::Text(text) => tuple::append_string(&mut fields, tuple::TEXT, text.as_bytes()),
+            number => tuple::append_integer(&mut fields, false, integer(number) as u64),
+        }
+        if index.kind == IndexKind::Index {
+            if index.table_wide {
+                tuple::append_string(&mut fields, tuple::TEXT, &tag[1..tag.len() - 1]);
+            }
+            fields.extend_from_slice(id);
+        }
+        keys.insert(if index.table_wide {
+            table_wide_key(&fields, tag)
+        } else if index.global {
+            // Tests avoid the values that need escaping in a tag.
+            [&b"={"[..], &fields[..], &b"}"[..]].concat()
+        } else {
+            [tag, &fields[..]].concat()
+        });
+    }
+    keys
+}
+
+fn table_wide_key(fields: &[u8], tag: &[u8]) -> Vec<u8> {
+    let mut key = vec![b'>'];
+    for byte in fields {
+        match byte {
+            b'z' => key.extend_from_slice(b"z0"),
+            b'{' => key.extend_from_slice(b"z1"),
+            b'|' => key.extend_from_slice(b"z2"),
+            _ => key.push(*byte),
+        }
+    }
+    key.push(b'|');
+    key.extend_from_slice(tag);
+    key
 }
 
 /// Returns the keys and values in a part of the table, without the prefix of the keys.

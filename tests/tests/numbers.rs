@@ -12,6 +12,7 @@ use aspen_core::limits::*;
 use aspen_functions::limits::*;
 use aspen_functions::prices::*;
 use aspen_functions::{COMPILE_CPU_SECONDS, COMPILE_MEMORY_MIB};
+use aspen_tables::limits::{ANY_OF_VALUES_MAX, GROUPS_MAX, LIST_ENTRIES_MAX};
 
 /// A phrase and its formatted numbers.
 type Phrase = (&'static str, Vec<String>);
@@ -60,6 +61,9 @@ fn wit() -> Vec<Phrase> {
             "{} per field of each row, and {} per value",
             vec![n(TABLE_FIELD_FUEL), n(TABLE_VALUE_FUEL)],
         ),
+        ("counted or skipped costs {}, and {} per byte", vec![n(COUNTED_KEY_FUEL), n(BYTE_FUEL)]),
+        ("in up to {} combinations", vec![n(ANY_OF_VALUES_MAX)]),
+        ("for each of up to {} groups", vec![n(GROUPS_MAX)]),
         ("costs {} per byte of the registered schema", vec![n(SCHEMA_BYTE_FUEL)]),
         (
             "A key is 1 to {} bytes, a value 0 to {} bytes.",
@@ -74,7 +78,7 @@ fn host_functions() -> Vec<Phrase> {
         ("values of up to {} keys", vec![n(GET_MANY_KEYS_MAX)]),
         (
             "A call writes at most {} keys and {} of keys and values.",
-            vec![n(TXN_OPS_MAX), bytes(TXN_BYTES_MAX)],
+            vec![n(CALL_WRITES_MAX), bytes(TXN_BYTES_MAX)],
         ),
     ]
 }
@@ -100,7 +104,7 @@ fn files() -> Vec<(&'static str, Vec<Phrase>)> {
         ),
         ("at most `limit` of them and at most {}.", vec![n(SCAN_ENTRIES_MAX)]),
     ];
-    let may_write = || vec![("far below the {} that a call may write", vec![n(TXN_OPS_MAX)])];
+    let may_write = || vec![("far below the {} that a call may write", vec![n(CALL_WRITES_MAX)])];
     vec![
         ("wit/aspen.wit", [wit(), bindings.clone()].concat()),
         ("examples/bank-c/bindings/bank.h", bindings),
@@ -129,7 +133,13 @@ fn documents_on_functions() -> Vec<Phrase> {
         ),
         ("| memory | {}, hard", vec![bytes(GUEST_MEMORY_BYTES_MAX)]),
         ("call depth | {} slots", vec![n(GUEST_STACK_SLOTS_MAX)]),
-        ("writes per call | {} keys, {}", vec![n(TXN_OPS_MAX), bytes(TXN_BYTES_MAX)]),
+        ("writes per call | {} keys, {}", vec![n(CALL_WRITES_MAX), bytes(TXN_BYTES_MAX)]),
+        ("may write {} keys, and each index entry", vec![n(CALL_WRITES_MAX)]),
+        ("up to {} combinations of values", vec![n(ANY_OF_VALUES_MAX)]),
+        ("up to {} groups", vec![n(GROUPS_MAX)]),
+        ("up to {} entries in indexes on lists", vec![n(LIST_ENTRIES_MAX)]),
+        ("skipped row costs {} fuel and {} per byte", vec![n(COUNTED_KEY_FUEL), n(BYTE_FUEL)]),
+        ("together with the call's writes | {} |", vec![bytes(CALL_COMMIT_BYTES_MAX)]),
         (
             "| component | {}; {} functions, bodies up to {}, {} locals, {} nested blocks",
             vec![
@@ -245,6 +255,9 @@ fn documents_on_data() -> Vec<Phrase> {
         ("keys and values per transaction | {} |", vec![bytes(TXN_BYTES_MAX)]),
         ("or conflict can return | {}:", vec![bytes(RESULTS_BYTES_MAX)]),
         ("a transaction's range reads can scan | {} |", vec![n(RANGE_READ_KEYS_MAX)]),
+        ("previous values in one revision | {} |", vec![bytes(VALUES_BEFORE_BYTES_MAX)]),
+        ("overwrites or deletes more than {} of values", vec![bytes(VALUES_BEFORE_BYTES_MAX)]),
+        ("A commit with more than {} of changes", vec![bytes(CHANGE_SET_BYTES_MAX)]),
         ("than the last {} deletions", vec![n(TOMBSTONES_MAX)]),
         (
             "{} gets, scans and scanned keys; {} of keys and range bounds; {} of records",
@@ -466,7 +479,7 @@ fn numbers_in_the_harness_match_the_code() {
     let harness = "guest-sdk/src/testing/limits.rs";
     check(harness, "KEY_BYTES_MAX", KEY_BYTES_MAX);
     check(harness, "VALUE_BYTES_MAX", VALUE_BYTES_MAX);
-    check(harness, "WRITES_MAX", TXN_OPS_MAX);
+    check(harness, "WRITES_MAX", CALL_WRITES_MAX);
     check(harness, "WRITES_BYTES_MAX", TXN_BYTES_MAX);
     check(harness, "GET_MANY_KEYS_MAX", GET_MANY_KEYS_MAX);
     check(harness, "PAGE_ENTRIES_MAX", SCAN_ENTRIES_MAX);

@@ -112,7 +112,7 @@ extern bool aspen_function_store_exists(bank_list_u8_t *key);
 // empty `start` or a missing `end` is unbounded. A page ends after `limit` keys, after 1,000 keys,
 // or after the key that brings it above 1 MiB.
 extern void aspen_function_store_scan(bank_list_u8_t *start, bank_list_u8_t *maybe_end, bool reverse, uint32_t limit, aspen_function_store_page_t *ret);
-// Creates or replaces a key. A call writes at most 1,024 keys and 4 MiB of keys and values.
+// Creates or replaces a key. A call writes at most 16,384 keys and 4 MiB of keys and values.
 extern void aspen_function_store_put(bank_list_u8_t *key, bank_list_u8_t *value);
 // Removes a key. Returns true if the key existed.
 extern bool aspen_function_store_delete(bank_list_u8_t *key);

@@ -10,7 +10,7 @@ use aspen_guest::{Table, context};
 aspen_guest::function!({ world: "inventory", path: "wit" });
 
 const NAME_BYTES_MAX: usize = 64;
-/// Maximum reservations released per call: two keys each, far below the 1,024 that a call may
+/// Maximum reservations released per call: two keys each, far below the 16,384 that a call may
 /// write.
 const GIVEN_BACK_MAX: usize = 300;
 

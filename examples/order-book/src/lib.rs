@@ -10,7 +10,7 @@ use aspen_guest::Table;
 aspen_guest::function!({ world: "order-book", path: "wit" }, derive_serde);
 
 const NAME_BYTES_MAX: usize = 64;
-/// Maximum trades per call: two keys each, far below the 1,024 that a call may write.
+/// Maximum trades per call: two keys each, far below the 16,384 that a call may write.
 const TRADES_MAX: usize = 200;
 /// Maximum orders shown per side.
 const SHOWN_MAX: u32 = 100;

@@ -79,6 +79,7 @@ fn exact_type(fields: &Fields) -> Option<(TokenStream, TokenStream, TokenStream)
     let field = fields.iter().next().filter(|_| fields.len() == 1)?.ident.as_ref()?;
     let (ty, convert) = match &*field.to_string() {
         "decimal_text" => (quote!(Decimal), quote!(to_string)),
+        "date_text" => (quote!(Date), quote!(to_string)),
         "unix_micros" => (quote!(Timestamp), quote!(timestamp_micros)),
         "uuid_text" => (quote!(Uuid), quote!(to_string)),
         _ => return None,

@@ -160,7 +160,7 @@ impl Body {
     }
 }
 
-/// Converts a decimal, a timestamp or a UUID. The host has checked the arguments.
+/// Converts a decimal, a date, a timestamp or a UUID. The host has checked the arguments.
 fn convert_known(name: &str, value: &Ident, toward: Toward) -> TokenStream {
     let record = named(name);
     let text = format_ident!("{name}_text");
@@ -170,6 +170,7 @@ fn convert_known(name: &str, value: &Ident, toward: Toward) -> TokenStream {
         ("timestamp", Toward::Bindings) => quote!(#record {
             unix_micros: #scalar::to_micros(#value).unwrap_or_else(|it| panic!("result: {it}")),
         }),
+        ("date", Toward::User) => quote!(#scalar::date_of(&#value.date_text).unwrap()),
         (_, Toward::User) => quote!(#value.#text.parse().unwrap()),
         (_, Toward::Bindings) => quote!(#record { #text: #value.to_string() }),
     }

@@ -7,8 +7,8 @@ use syn::ext::IdentExt;
 use syn::meta::ParseNestedMeta;
 use syn::parse::ParseStream;
 use syn::{
-    Attribute, DeriveInput, Error, Ident, LitInt, LitStr, PathArguments, Result, Token, Type,
-    parenthesized, token,
+    Attribute, DeriveInput, Error, GenericArgument, Ident, LitInt, LitStr, PathArguments, Result,
+    Token, Type, parenthesized, token,
 };
 
 use crate::column::{join, named_fields, quoted, row};
@@ -30,6 +30,7 @@ struct Index {
     /// The fields, each with true if it is descending.
     fields: Vec<(Ident, bool)>,
     is_global: bool,
+    is_table_wide: bool,
     summed: Option<Ident>,
 }
 
@@ -130,7 +131,10 @@ impl Options {
 
 impl Index {
     fn parse(kind: &'static str, attribute: &Attribute) -> Result<Self> {
-        let (mut named, mut is_global, mut summed) = (None, false, None);
+        let mut named = None;
+        let mut is_global = false;
+        let mut is_table_wide = false;
+        let mut summed = None;
         attribute.parse_nested_meta(|option| {
             let word = option.path.require_ident()?;
             match &*word.to_string() {
@@ -138,8 +142,13 @@ impl Index {
                     named = Some((word.clone(), one_or_many(&option, ordered)?))
                 }
                 "global" => is_global = true,
+                "table_wide" => is_table_wide = true,
                 "of" if kind == "sum" => summed = Some(option.value()?.parse()?),
-                _ => return Err(option.error("expected `global`; write several fields as (a, b)")),
+                _ => {
+                    let message =
+                        "expected `global` or `table_wide`; write several fields as (a, b)";
+                    return Err(option.error(message));
+                }
             }
             Ok(())
         })?;
@@ -148,18 +157,19 @@ impl Index {
         if kind == "sum" && summed.is_none() {
             return Err(error("expected `of = FIELD`"));
         }
-        Ok(Self { kind, name, fields, is_global, summed })
+        Ok(Self { kind, name, fields, is_global, is_table_wide, summed })
     }
 
     fn json(&self) -> String {
         let sum = |field: &Ident| format!("{{\"sum\":\"{}\"}}", field.unraw());
         format!(
-            r#"{{"name":"{}","kind":{},"fields":{},"descending":{},"global":{}}}"#,
+            r#"{{"name":"{}","kind":{},"fields":{},"descending":{},"global":{}{}}}"#,
             self.name.unraw(),
             self.summed.as_ref().map_or(quoted(self.kind), sum),
             names(self.fields.iter().map(|(field, _)| field)),
             names(self.fields.iter().filter(|(_, descends)| *descends).map(|(field, _)| field)),
-            self.is_global
+            self.is_global,
+            if self.is_table_wide { r#","table_wide":true"# } else { "" }
         )
     }
 }
@@ -211,11 +221,12 @@ fn schema(options: &Options, indexes: &[Index]) -> TokenStream {
 fn accessors(input: &DeriveInput, options: &Options, indexes: &[Index]) -> Result<TokenStream> {
     let (ident, key, sdk) = (&input.ident, &options.key, quote!(::aspen_guest::table));
     let types = key.iter().map(|field| required_type(input, field)).collect::<Result<Vec<_>>>()?;
-    let mut selectors = vec![selector(input, None, key.iter().collect())?];
+    let mut selectors = vec![selector(input, None, &Vec::from_iter(key))?];
     for index in indexes {
-        let tag = key.first().filter(|_| !index.is_global || index.fields.is_empty());
+        let is_local = !index.is_global || index.fields.is_empty();
+        let tag = key.first().filter(|_| is_local && !index.is_table_wide);
         let fields = tag.into_iter().chain(index.fields.iter().map(|(field, _)| field));
-        selectors.push(selector(input, Some(index), fields.collect())?);
+        selectors.push(selector(input, Some(index), &Vec::from_iter(fields))?);
     }
     let (tag, tag_type, count) = (&key[0], &types[0], key.len());
     Ok(quote! {
@@ -247,6 +258,18 @@ fn accessors(input: &DeriveInput, options: &Options, indexes: &[Index]) -> Resul
                 )
             }
 
+            /// Sets some fields of the row with this primary key, without reading it:
+            /// `|it| [it.a.set(1), it.b.set(2)]`. Fails with `NotFound` if there is no such row.
+            pub fn patch<Changes: IntoIterator<Item = #sdk::Change<Self>>>(
+                #(#key: impl #sdk::Argument<#types>,)*
+                __changes: impl FnOnce(<Self as #sdk::Table>::Fields) -> Changes,
+            ) -> ::core::result::Result<(), #sdk::TableError> {
+                #sdk::patch(
+                    #sdk::Encoder::default().array(#count) #(.argument(#key))*,
+                    __changes(<Self as #sdk::Table>::HANDLES),
+                )
+            }
+
             /// Deletes the row with this primary key. Returns true if it existed.
             pub fn delete(#(#key: impl #sdk::Argument<#types>),*) -> bool {
                 #sdk::delete::<Self>(#sdk::Encoder::default().array(#count) #(.argument(#key))*)
@@ -264,32 +287,49 @@ fn accessors(input: &DeriveInput, options: &Options, indexes: &[Index]) -> Resul
     })
 }
 
-/// Generates the function that starts a selection. Its type lists the fields after the first.
-fn selector(
-    input: &DeriveInput,
-    index: Option<&Index>,
-    fields: Vec<&Ident>,
-) -> Result<TokenStream> {
-    let (first, first_type) = (fields[0], required_type(input, fields[0])?);
-    let mut rest = quote!(());
-    for field in fields[1..].iter().rev() {
-        let ty = required_type(input, field)?;
-        rest = quote!((#ty, #rest));
-    }
+/// Generates the functions that start a selection. Its type lists the fields that have no value.
+fn selector(input: &DeriveInput, index: Option<&Index>, fields: &[&Ident]) -> Result<TokenStream> {
     let sdk = quote!(::aspen_guest::table);
     let function = index.map_or(format_ident!("scan"), |index| index.name.clone());
     let name = index.map(|index| index.name.unraw().to_string());
-    let name = name.map_or(quote!(None), |name| quote!(Some(#name)));
-    let item = match index.map(|index| index.kind) {
-        Some("count") => quote!(#sdk::Groups<Self, ()>),
-        _ if let Some(summed) = index.and_then(|index| index.summed.as_ref()) => {
+    let item = match index {
+        Some(Index { summed: Some(summed), .. }) => {
             let summed = required_type(input, summed)?;
-            quote!(#sdk::Groups<Self, #summed>)
+            let key = group_key(input, fields)?;
+            quote!(#sdk::Groups<Self, #summed, #key>)
+        }
+        Some(Index { kind: "count", .. }) => {
+            let key = group_key(input, fields)?;
+            quote!(#sdk::Groups<Self, (), #key>)
         }
         _ => quote!(Self),
     };
     let doc = format!("Selects by `{}`.", names(fields.iter().copied()));
+
+    let mut functions = quote!();
+    if let Some(index) = index.filter(|index| index.is_global || index.is_table_wide) {
+        let all = nested_types(input, fields)?;
+        let function = match index.is_table_wide {
+            true => function.clone(),
+            false => format_ident!("{function}_all"),
+        };
+        functions = quote! {
+            #[doc = #doc]
+            pub fn #function() -> #sdk::Select<#item, #all> {
+                #sdk::Select::all(#name)
+            }
+        };
+        if index.is_table_wide {
+            return Ok(functions);
+        }
+    }
+    let first = fields[0];
+    let first_type = selected_type(input, first)?;
+    let rest = nested_types(input, &fields[1..])?;
+    let name = name.map_or(quote!(None), |name| quote!(Some(#name)));
     Ok(quote! {
+        #functions
+
         #[doc = #doc]
         pub fn #function(#first: impl #sdk::Argument<#first_type>) -> #sdk::Select<#item, #rest> {
             #sdk::Select::new(#name, #first)
@@ -297,17 +337,60 @@ fn selector(
     })
 }
 
-/// Returns the type of a field, without an enclosing `Option`.
-fn required_type(input: &DeriveInput, name: &Ident) -> Result<TokenStream> {
-    let field = named_fields(input)?.into_iter().find(|(field, _)| *field == name);
-    let ty = &field.ok_or_else(|| Error::new_spanned(name, "the struct has no such field"))?.1.ty;
-    if let Type::Path(path) = ty
-        && let Some(last) = path.path.segments.last().filter(|last| last.ident == "Option")
-        && let PathArguments::AngleBracketed(inner) = &last.arguments
-    {
-        return Ok(inner.args.to_token_stream());
+/// Returns the types by which these fields are selected, as `(A, (B, ()))`.
+fn nested_types(input: &DeriveInput, fields: &[&Ident]) -> Result<TokenStream> {
+    let mut nested = quote!(());
+    for field in fields.iter().rev() {
+        let ty = selected_type(input, field)?;
+        nested = quote!((#ty, #nested));
     }
-    Ok(ty.to_token_stream())
+    Ok(nested)
+}
+
+/// Returns the tuple that identifies a group with these fields.
+fn group_key(input: &DeriveInput, fields: &[&Ident]) -> Result<TokenStream> {
+    let mut types = vec![];
+    for name in fields {
+        let ty = field_type(input, name)?;
+        types.push(element_of(argument_of(ty, "Option").unwrap_or(ty)).unwrap_or(ty));
+    }
+    Ok(if types.is_empty() { quote!([u8; 0]) } else { quote!((#(#types,)*)) })
+}
+
+/// Returns the type of the values that select by a field: for a list, that of its elements.
+fn selected_type<'a>(input: &'a DeriveInput, name: &Ident) -> Result<&'a Type> {
+    let ty = required_type(input, name)?;
+    Ok(element_of(ty).unwrap_or(ty))
+}
+
+/// Returns the type of a field, without an enclosing `Option`.
+fn required_type<'a>(input: &'a DeriveInput, name: &Ident) -> Result<&'a Type> {
+    let ty = field_type(input, name)?;
+    Ok(argument_of(ty, "Option").unwrap_or(ty))
+}
+
+fn field_type<'a>(input: &'a DeriveInput, name: &Ident) -> Result<&'a Type> {
+    let field = named_fields(input)?.into_iter().find(|(field, _)| *field == name);
+    Ok(&field.ok_or_else(|| Error::new_spanned(name, "the struct has no such field"))?.1.ty)
+}
+
+/// Returns the type of a list's elements. A `Vec<u8>` is a byte string instead.
+fn element_of(ty: &Type) -> Option<&Type> {
+    let element = argument_of(ty, "Vec")?;
+    let is_byte = matches!(element, Type::Path(path) if path.path.is_ident("u8"));
+    (!is_byte).then_some(element)
+}
+
+/// Returns `T` if the type is `generic<T>`.
+fn argument_of<'a>(ty: &'a Type, generic: &str) -> Option<&'a Type> {
+    if let Type::Path(path) = ty
+        && let Some(last) = path.path.segments.last().filter(|last| last.ident == generic)
+        && let PathArguments::AngleBracketed(inner) = &last.arguments
+        && let Some(GenericArgument::Type(argument)) = inner.args.first()
+    {
+        return Some(argument);
+    }
+    None
 }
 
 /// Generates the export through which an upload migrates rows. The component encoder merges its

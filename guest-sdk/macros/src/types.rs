@@ -23,8 +23,8 @@ const KEYWORDS: &str = "as async bool borrow char constructor enum error-context
     result s16 s32 s64 s8 static stream string tuple type u16 u32 u64 u8 use variant with world";
 
 const UNSUPPORTED: &str = "this type cannot be part of an exported function: use a fixed-width \
-    number, bool, char, String, Decimal, Timestamp, Uuid, Bytes, Vec, BTreeSet, BTreeMap, Option, \
-    Result, a tuple, or a struct or enum that is defined in this module";
+    number, bool, char, String, Decimal, Date, Timestamp, Uuid, Bytes, Vec, BTreeSet, BTreeMap, \
+    Option, Result, a tuple, or a struct or enum that is defined in this module";
 
 /// The types of a module.
 pub(crate) struct Types<'a> {
@@ -78,6 +78,7 @@ impl<'a> Types<'a> {
             }
             ("Bytes", []) => Shape::Bytes,
             ("Decimal", []) => self.known("decimal", "decimal-text: string"),
+            ("Date" | "NaiveDate", []) => self.known("date", "date-text: string"),
             ("Timestamp", []) | ("DateTime", [_]) => self.known("timestamp", "unix-micros: s64"),
             ("Uuid", []) => self.known("uuid", "uuid-text: string"),
             ("Vec", [it]) => Shape::List(self.value(it)?.into(), Collection::Vec),

@@ -20,11 +20,12 @@ from componentize_py_types import Err
 from . import context, store, timers
 from .functions import mutation, query
 from .keys import Key, parts
-from .tables import F32, S8, S16, S32, U8, U16, U32, U64, Digits, Table, TableError
+from .tables import F32, S8, S16, S32, U8, U16, U32, U64, Digits, Table, TableError, any_of
 
 __all__ = [
     "mutation", "query", "Err", "context", "store", "timers", "Key", "parts",
-    "Table", "TableError", "Digits", "F32", "S8", "S16", "S32", "U8", "U16", "U32", "U64",
+    "Table", "TableError", "any_of",
+    "Digits", "F32", "S8", "S16", "S32", "U8", "U16", "U32", "U64",
 ]  # fmt: skip
 
 # The bindings make `Err` a frozen dataclass. `contextlib` assigns `__traceback__`, so an `Err`

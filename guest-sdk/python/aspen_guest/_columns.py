@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import MISSING, Field, fields, is_dataclass
+from datetime import date
 from enum import Enum, EnumType, Flag
 from functools import lru_cache, partial
 from keyword import iskeyword
@@ -36,7 +37,7 @@ class Width(str):
 
 
 class Digits(NamedTuple):
-    """In `Annotated[Decimal, ...]`, the number of digits (at most 18) and of decimal places."""
+    """In `Annotated[Decimal, ...]`, the number of digits (at most 28) and of decimal places."""
 
     precision: int
     scale: int
@@ -99,6 +100,10 @@ class RowType(Generic[T]):
             raise TypeError(f"{self._cls.__name__} has no field {attribute!r}")
         stem = attribute.removesuffix("_")
         return stem if iskeyword(stem) else attribute
+
+    def attribute_name(self, stored: str) -> str:
+        """The inverse of `stored_name`. The name of a field that is not declared is unchanged."""
+        return self._attributes[self.names.index(stored)] if stored in self.names else stored
 
     def required_in_migration(
         self, old: Any, renamed_from: Mapping[str, str]
@@ -217,6 +222,8 @@ def _column(hint: Any, outer: tuple[Any, ...]) -> _Column:
         return _scalar(widths[-1]) if widths else _column(args[0], outer)
     if (kind := kind_of(hint)) == "Timestamp":
         return _Column("timestamp", _dump_timestamp, from_micros)
+    if kind == "Date":
+        return _Column("date", load=date.fromisoformat)
     if kind == "Uuid":
         return _Column("uuid", load=partial(_load_uuid, class_of(kind)))
     if kind == "Decimal":

@@ -26,6 +26,7 @@ _RESERVED_CLASSES = """Any Callable Enum Err False Flag Generic List Mapping Non
 
 _EXACT_RECORDS = {
     "Decimal": "decimal-text: string",
+    "Date": "date-text: string",
     "Timestamp": "unix-micros: s64",
     "Uuid": "uuid-text: string",
 }

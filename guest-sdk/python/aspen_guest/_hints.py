@@ -18,8 +18,8 @@ from ._types import UNIT, Type
 _SCALARS = {bool: "Bool", int: "S64", float: "F64", str: "String", bytes: "Bytes"}
 
 _SUPPORTED = (
-    "use bool, int, float, str, bytes, Decimal, datetime, UUID, an Enum, a Literal, a dataclass, "
-    "or a list[T], tuple[A, B], dict[K, V] or union of those"
+    "use bool, int, float, str, bytes, Decimal, date, datetime, UUID, an Enum, a Literal, "
+    "a dataclass, or a list[T], tuple[A, B], dict[K, V] or union of those"
 )
 
 

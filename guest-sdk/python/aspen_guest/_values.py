@@ -10,7 +10,7 @@ at a time, so the interpreted work does not grow with its length.
 
 from collections import namedtuple
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Context, Decimal
 from functools import partial, reduce
 from itertools import chain, islice, repeat
@@ -70,7 +70,7 @@ def check(ty: Type, values: list[Any], path: str) -> None:
         for position, payloads in _by_case(ty, values).items():
             is_inline = ty.parts[position].cls is ty.members[position]
             check(ty.parts[position], payloads, path if is_inline else f"{path}.value")
-    elif kind not in ("Bool", "Bytes", "Unit", "Uuid"):
+    elif kind not in ("Bool", "Bytes", "Unit", "Date", "Uuid"):
         _check_scalars(ty, values, path)
 
 
@@ -78,7 +78,8 @@ def _has_type(cls: type, ty: Type) -> bool:
     """Returns true if instances of `cls`, which is not the usual class, may have this type."""
     if ty.cls is None:
         return cls in ty.members
-    if cls is bool:
+    # Python makes `bool` a subclass of `int`, and `datetime` a subclass of `date`.
+    if cls is bool or ty.cls is date and issubclass(cls, datetime):
         return False
     if ty.kind == "Record" and getattr(cls, "__dataclass_fields__", {}).keys() == set(ty.members):
         # A table's row can stand for a record of hand-written WIT.
@@ -224,6 +225,8 @@ def conversion(source: Type, target: Type, *, is_result: bool) -> Conversion:
 
 def _lift_exact(ty: Type, records: list[Any]) -> list[Any]:
     plain = map(attrgetter(FIELDS[ty.kind]), records)
+    if ty.kind == "Date":
+        return list(map(date.fromisoformat, plain))
     return list(map(from_micros if ty.kind == "Timestamp" else ty.cls, plain))
 
 

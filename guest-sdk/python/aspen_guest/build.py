@@ -77,6 +77,7 @@ def use_native_types() -> None:
     """Shows tests and editors the classes with which the SDK replaces `aspen:function/types`."""
     native = {
         "decimal_text: str": "from decimal import Decimal",
+        "date_text: str": "from datetime import date",
         "unix_micros: int": "from datetime import datetime",
         "uuid_text: str": "from uuid import UUID",
     }

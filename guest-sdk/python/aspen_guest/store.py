@@ -76,7 +76,7 @@ def exists(key: Bytes) -> bool:
 
 
 def put(key: Bytes, value: Bytes) -> None:
-    """Creates or replaces a key. A call writes at most 1,024 keys and 4 MiB of keys and values."""
+    """Creates or replaces a key. A call writes at most 16,384 keys and 4 MiB of keys and values."""
     key = to_bytes("key", key)
     _host.put(key, to_bytes("value", value))
     _written.append(key)

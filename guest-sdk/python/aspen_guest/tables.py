@@ -11,7 +11,7 @@
 
 Declare tables and indexes at the top level of a module, so that the build finds them. In a field,
 `int` is `s64` and `float` is `f64`. The aliases `U8`, `U16`, `U32`, `U64`, `S8`, `S16`, `S32` and
-`F32` select the other widths. `Decimal`, `datetime` and `UUID` are stored exactly;
+`F32` select the other widths. `Decimal`, `date`, `datetime` and `UUID` are stored exactly;
 `Annotated[Decimal, Digits(12, 2)]` fixes the precision and scale, as keys and sums require.
 """
 
@@ -20,8 +20,9 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from decimal import Decimal
+from functools import partial
 from operator import call
-from typing import Annotated, Any, Generic, Self, TypeVar, get_type_hints
+from typing import Annotated, Any, Generic, NamedTuple, Self, TypeVar, get_type_hints
 
 from componentize_py_types import Err
 from wit_world.imports import tables as _host
@@ -42,10 +43,13 @@ F32 = Annotated[float, Width("f32")]
 
 Row = TypeVar("Row")
 
-_GET, _INSERT, _UPDATE, _UPSERT, _DELETE, _SCAN, _TOTAL, _NEXT_ID, _GET_MANY = _host.Operation
+_GET, _INSERT, _UPDATE, _UPSERT, _DELETE, _SCAN, _TOTAL, _NEXT_ID, _GET_MANY, *_ = _host.Operation
+*_, _COUNT, _GROUPS, _DELETE_MANY, _PATCH = _host.Operation
 
 # Pages start at one row and grow, because a loop that writes discards the rest of each page.
 _PAGE_GROWTH, _PAGE_MAX = 4, 256
+
+_COUNT_MAX = (1 << 63) - 1
 
 _declared: "list[Table[Any]]" = []
 
@@ -68,16 +72,37 @@ class InvalidError(TableError):
 class DuplicateError(TableError):
     """Another row has the same primary key, or the same values in a unique index."""
 
+    table: str
+    index: str | None
+    """The name of the unique index, or `None` for the primary key."""
+    fields: tuple[str, ...]
+    """The fields of the index or of the primary key."""
+
 
 class NotFoundError(TableError):
     """The row to update does not exist."""
 
 
-_ERRORS = {
-    _host.TableError_Invalid: InvalidError,
-    _host.TableError_Duplicate: DuplicateError,
-    _host.TableError_NotFound: NotFoundError,
-}
+class Group(NamedTuple):
+    """One group of a count or sum."""
+
+    key: tuple[Any, ...]
+    """The tag, unless the index is global or table-wide, and the fields of the index."""
+    count: int  # type: ignore[assignment]
+    """The number of rows."""
+    sum: Any
+    """An `int` or a `Decimal`, or `None` in a count."""
+
+
+def any_of(values: Iterable[object]) -> object:
+    """Matches any of several values in a selection, like SQL's `IN`: `by_author(any_of(names))`.
+
+    The rows of all values are merged in the order of the fields that follow. A selection may have
+    up to 1,000 combinations of values.
+    """
+    if isinstance(values, (str, bytes)):
+        raise TypeError("any_of takes a collection of values, not a single one")
+    return {"in": list(values)}
 
 
 class Table(Generic[Row]):
@@ -129,27 +154,36 @@ class Table(Generic[Row]):
             self._schema["previous"] = {"export": "aspen-migrate", "fields": self._previous.schema}
         _declared.append(self)
 
-    def index(self, name: str, *fields: str, global_: bool = False) -> "Index[Row]":
-        """Declares an index. A field written as `"-price"` is a number in descending order.
+    def index(
+        self, name: str, *fields: str, global_: bool = False, table_wide: bool = False
+    ) -> "Index[Row]":
+        """Declares an index. If a field is a list, a row has an entry for each of its elements.
 
-        With `global_`, the index is partitioned by its first field instead of by the tag.
+        A field written as `"-price"` is a number, a time or an enum in descending order. With
+        `global_`, the index is partitioned by its first field instead of by the tag. With
+        `table_wide`, it is ordered across all tags: reading needs all shards, but writing does not.
         """
-        return Index(self, self._declare(name, "index", fields, global_))
+        return Index(self, self._declare(name, "index", fields, global_, table_wide))
 
     def unique(self, name: str, *fields: str, global_: bool = False) -> "Index[Row]":
         """Declares a unique index. Rows with `None` in one of the fields never conflict."""
-        return Index(self, self._declare(name, "unique", fields, global_))
+        return Index(self, self._declare(name, "unique", fields, global_, False))
 
-    def count(self, name: str, *fields: str, global_: bool = False) -> "Aggregate":
+    def count(
+        self, name: str, *fields: str, global_: bool = False, table_wide: bool = False
+    ) -> "Aggregate":
         """Declares a count of the rows in each group with equal values in `fields`."""
-        return Aggregate(self, self._declare(name, "count", fields, global_), None)
+        self._declare(name, "count", fields, global_, table_wide)
+        return Aggregate(self, name, self._group_loads(fields, global_ or table_wide), None)
 
-    def sum(self, name: str, *fields: str, of: str, global_: bool = False) -> "Aggregate":
+    def sum(
+        self, name: str, *fields: str, of: str, global_: bool = False, table_wide: bool = False
+    ) -> "Aggregate":
         """Declares a count, and a sum of the integer or decimal field `of`, for each group."""
-        kind = {"sum": self._row.stored_name(of)}
+        self._declare(name, {"sum": self._row.stored_name(of)}, fields, global_, table_wide)
         is_decimal = "decimal" in str(self._row.columns[self._positions([of])[0]].schema)
-        declared = self._declare(name, kind, fields, global_)
-        return Aggregate(self, declared, Decimal if is_decimal else int)
+        loads = self._group_loads(fields, global_ or table_wide)
+        return Aggregate(self, name, loads, Decimal if is_decimal else int)
 
     def get(self, tag: object, /, *key: object) -> Row | None:
         """Returns the row with this primary key."""
@@ -175,6 +209,21 @@ class Table(Generic[Row]):
         """Replaces the row with the same primary key. Raises `NotFoundError` if there is none."""
         self._write(_UPDATE, row)
 
+    def patch(self, tag: object, /, *key: object, **changes: object) -> None:
+        """Sets some fields of the row with this primary key, without reading it.
+
+        Raises `NotFoundError` if there is no such row. The fields of the primary key cannot change.
+        """
+        self._writes += 1
+        positions = self._positions(list(changes))
+        values = [self._row.columns[at].dump(it) for at, it in zip(positions, changes.values())]
+        try:
+            self._execute(_PATCH, ((tag, *key), positions, values))
+        except InvalidError:
+            # The encoder names only the elements of the outermost array.
+            _encode(values, list(changes))
+            raise
+
     def upsert(self, row: Row) -> None:
         """Adds a row, or replaces the row with the same primary key."""
         self._write(_UPSERT, row)
@@ -197,12 +246,26 @@ class Table(Generic[Row]):
         """Selects the rows whose primary key starts with these values."""
         return Select(self, None, (tag, *equal))
 
-    def _declare(self, name: str, kind: object, fields: Sequence[str], is_global: bool) -> str:
+    def _declare(
+        self, name: str, kind: object, fields: Sequence[str], is_global: bool, table_wide: bool
+    ) -> str:
         stored = [self._row.stored_name(field.removeprefix("-")) for field in fields]
         descending = [it for it, field in zip(stored, fields) if field.startswith("-")]
         index = {"name": name, "kind": kind, "fields": stored, "descending": descending}
-        self._schema["indexes"].append(index | {"global": is_global})
+        self._schema["indexes"].append(index | {"global": is_global, "table_wide": table_wide})
         return name
+
+    def _group_loads(self, fields: Sequence[str], is_tagless: bool) -> list[Callable[[Any], Any]]:
+        """Returns the conversion of each value in the key of a group."""
+        positions = [] if is_tagless else [self._row.names.index(self._schema["key"][0])]
+        positions += self._positions([field.removeprefix("-") for field in fields])
+        loads = []
+        for at in positions:
+            schema, _, load, _ = self._row.columns[at]
+            required = schema.get("option", schema) if isinstance(schema, dict) else schema
+            is_list = isinstance(required, dict) and "list" in required
+            loads.append(partial(_load_element, load) if is_list else load)
+        return loads
 
     def _positions(self, fields: Sequence[str]) -> list[int]:
         return [self._row.names.index(self._row.stored_name(field)) for field in fields]
@@ -248,37 +311,53 @@ class Table(Generic[Row]):
         self, operation: _host.Operation, values: Sequence[Any], names: Sequence[str] = ()
     ) -> bytes:
         try:
-            return _host.execute(self.name, operation, encode(values, names))
-        except ValueError as error:
-            raise InvalidError(str(error)) from None
+            return _host.execute(self.name, operation, _encode(values, names))
         except Err as error:
-            raise _ERRORS[type(error.value)](error.value.value) from None
+            raise self._rejection(error.value) from None
         except NotImplementedError:
             remedy = "call an export through `Harness`, and run the tests with `aspen test`"
             raise RuntimeError(f"tables are available only in the component: {remedy}") from None
 
+    def _rejection(self, error: Any) -> TableError:
+        if isinstance(error, _host.TableError_Invalid):
+            return InvalidError(error.value)
+        if isinstance(error, _host.TableError_NotFound):
+            return NotFoundError(error.value)
+        duplicate = DuplicateError(error.value.message)
+        duplicate.table = self.name
+        duplicate.index = error.value.index
+        duplicate.fields = tuple(map(self._row.attribute_name, error.value.fields))
+        return duplicate
 
-class _Declaration:
-    def __init__(self, table: Table[Any], name: str, sum_type: type | None = None) -> None:
-        self._table, self._name, self._sum_type = table, name, sum_type
 
-
-class Index(_Declaration, Generic[Row]):
+class Index(Generic[Row]):
     """An index. Call it with the tag and values for any leading fields to obtain a `Select`.
 
-    A global index takes no tag, and needs a value for at least its first field.
+    A global or table-wide index takes no tag. `any_of` can take the place of each value.
     """
 
-    def __call__(self, first: object, /, *equal: object) -> "Select[Row]":
-        return Select(self._table, self._name, (first, *equal))
+    def __init__(self, table: Table[Row], name: str) -> None:
+        self._table = table
+        self._name = name
+
+    def __call__(self, *equal: object) -> "Select[Row]":
+        return Select(self._table, self._name, equal)
 
 
-class Aggregate(_Declaration):
+class Aggregate:
     """A count or sum. Call it like an `Index` to obtain `Groups`."""
 
-    def __call__(self, first: object, /, *equal: object) -> "Groups":
-        groups = Groups(self._table, self._name, (first, *equal))
-        groups._sum_type = self._sum_type
+    def __init__(
+        self, table: Table[Any], name: str, loads: list[Callable[[Any], Any]], sum_type: type | None
+    ) -> None:
+        self._table = table
+        self._name = name
+        self._loads = loads
+        self._sum_type = sum_type
+
+    def __call__(self, *equal: object) -> "Groups":
+        groups = Groups(self._table, self._name, equal)
+        groups._aggregate = self
         return groups
 
 
@@ -307,14 +386,19 @@ class Select(_Selection, Generic[Row]):
 
     Rows are fetched on demand, so limit the iteration on data that grows. An iteration visits each
     row that was selected when it started, once and with its current values, unless the call has
-    since deleted it or moved it out of the selection. Reading raises `InvalidError` if a range is
-    reversed or on an enum, or if a cursor is from another selection.
+    since deleted it or moved it out of the selection.
+
+    As in SQL, the cursor, `skip` and `limit` apply in this order and in the final direction,
+    whichever method comes first. Reading raises `InvalidError` if a range is reversed, if a cursor
+    is from another selection, or if an index on a list is read without a value for it.
     """
 
     _table: Table[Row]
     _reverse = False
     _cursor: bytes | None = None
     _fields: Sequence[str] | None = None
+    _skip = 0
+    _limit = _COUNT_MAX
 
     def fields(self, *fields: str) -> "Select[tuple[Any, ...]]":
         """Reads a tuple of only these fields from each row, which costs less fuel."""
@@ -335,9 +419,32 @@ class Select(_Selection, Generic[Row]):
         """Skips the rows up to and including a cursor, if there is one."""
         return self._with(_cursor=cursor)
 
+    def skip(self, count: int) -> Self:
+        """Skips rows. The host steps over their keys without reading them; a cursor is cheaper."""
+        return self._with(_skip=self._skip + to_int("count", count, 0, _COUNT_MAX))
+
+    def limit(self, count: int) -> Self:
+        """Selects at most this many rows."""
+        return self._with(_limit=min(self._limit, to_int("count", count, 0, _COUNT_MAX)))
+
+    def count(self) -> int:
+        """Returns the number of rows, at the cost of their keys. `Table.count` suits many rows."""
+        return self._execute(_COUNT, self._limit)
+
+    def exists(self) -> bool:
+        """Returns true if there is a row, without reading it."""
+        return self._execute(_COUNT, min(self._limit, 1)) > 0
+
+    def delete(self) -> int:
+        """Deletes the rows, and returns their number."""
+        self._table._writes += 1
+        return self._execute(_DELETE_MANY, self._limit)
+
     def first(self) -> Row | None:
         """Returns the first row."""
-        _, found, _ = self._fetch(1, self._cursor)
+        if self._limit == 0:
+            return None
+        _, found, _ = self._fetch(1, self._cursor, self._skip)
         return found[0] if found else None
 
     def page(self, limit: int) -> tuple[list[Row], bytes | None]:
@@ -345,20 +452,22 @@ class Select(_Selection, Generic[Row]):
 
         The cursor is valid in later calls with the same index and direction.
         """
-        to_int("limit", limit, 0, (1 << 32) - 1)
+        limit = min(to_int("limit", limit, 0, (1 << 32) - 1), self._limit)
         rows: list[Row] = []
         more, cursor = True, self._cursor
         while more and len(rows) < limit:
-            more, found, cursors = self._fetch(limit - len(rows), cursor)
+            more, found, cursors = self._fetch(limit - len(rows), cursor, 0 if rows else self._skip)
             rows += found
             cursor = _cursor_after(cursors, len(found))
-        return rows, cursor if more else None
+        return rows, cursor if more and len(rows) < self._limit else None
 
     def __iter__(self) -> Iterator[Row]:
-        table, more, limit, cursor = self._table, True, 1, self._cursor
+        table, more, cursor = self._table, True, self._cursor
+        skip, remaining = self._skip, self._limit
+        limit = 1 if remaining == _COUNT_MAX else remaining
         iterator = next(_iterators)
-        while more:
-            more, found, cursors = self._fetch(limit, cursor, iterator)
+        while more and remaining:
+            more, found, cursors = self._fetch(min(limit, remaining), cursor, skip, iterator)
             limit, writes, count = min(limit * _PAGE_GROWTH, _PAGE_MAX), table._writes, 0
             for row in found:
                 yield row
@@ -367,28 +476,33 @@ class Select(_Selection, Generic[Row]):
                     more, limit = True, 1
                     break
             cursor = _cursor_after(cursors, count)
+            skip = 0
+            remaining -= count
 
     def _fetch(
-        self, limit: int, cursor: bytes | None, iterator: int | None = None
+        self, limit: int, cursor: bytes | None, skip: int, iterator: int | None = None
     ) -> tuple[bool, list[Row], bytes]:
         """Returns whether more rows follow, a page of rows, and their cursors."""
         positions = self._fields and self._table._positions(self._fields)
-        message = self._request(_SCAN, self._reverse, limit, cursor, iterator, positions)
+        message = self._request(_SCAN, self._reverse, limit, cursor, iterator, positions, skip)
         more, (start, end), rows = decode(message)
         return more, self._table._load(message, rows, self._fields), message[start:end]
+
+    def _execute(self, operation: _host.Operation, limit: int) -> int:
+        return int(decode(self._request(operation, self._reverse, limit, self._cursor, self._skip)))
 
     def __reversed__(self) -> Iterator[Row]:
         return iter(self.reverse())
 
     def __bool__(self) -> bool:
         # By default, `if by_seat(flight, seat):` would be true even without a matching row.
-        return self.first() is not None
+        return self.exists()
 
 
 class Groups(_Selection):
     """Selected groups of a count or sum. A total costs a scan of the groups, not of the rows."""
 
-    _sum_type: type | None = None
+    _aggregate: Aggregate
 
     def range(
         self, *, gt: object = None, gte: object = None, lt: object = None, lte: object = None
@@ -402,9 +516,34 @@ class Groups(_Selection):
 
     def sum(self) -> Any:
         """Returns the `int` or `Decimal` sum over groups that were declared by `Table.sum`."""
-        if not self._sum_type:
+        sum_type = self._aggregate._sum_type
+        if not sum_type:
             raise TypeError(f"{self._index} is a count; declare it with `sum` instead")
-        return self._sum_type(decode(self._request(_TOTAL))[1])
+        return sum_type(decode(self._request(_TOTAL))[1])
+
+    def groups(self) -> list[Group]:
+        """Returns the selected groups that have rows, in the order of the index: at most 10,000."""
+        loads, sum_type = self._aggregate._loads, self._aggregate._sum_type
+        message = self._request(_GROUPS)
+        outer, _columns.message = _columns.message, message
+        try:
+            return [
+                Group(tuple(map(call, loads, key)), int(count), sum_type and sum_type(total))
+                for key, count, total in decode(message)
+            ]
+        finally:
+            _columns.message = outer
+
+
+def _encode(values: Sequence[Any], names: Sequence[str]) -> bytes:
+    try:
+        return encode(values, names)
+    except ValueError as error:
+        raise InvalidError(str(error)) from None
+
+
+def _load_element(load_list: Callable[[Any], Any], element: Any) -> Any:
+    return load_list([element])[0]
 
 
 def _bound(existing: object, exclusive: object, inclusive: object) -> object:

@@ -259,6 +259,8 @@ def _decode(ty: Type, value: Any) -> Any:
     match ty.kind:
         case kind if kind in INTEGERS:
             return int(value)
+        case "Date":
+            return ty.cls.fromisoformat(value)
         case "Timestamp":
             return from_micros(value)
         case "Decimal" | "Uuid":

@@ -25,6 +25,9 @@ const TAG: u8 = 6;
 const TRUE: u64 = 21;
 const NULL: u8 = 0xf6;
 
+/// Tag 4, and the head of an array of two.
+const DECIMAL: [u8; 2] = [0xc4, 0x82];
+
 impl Default for Encoder {
     fn default() -> Self {
         Self(Vec::with_capacity(128))
@@ -139,6 +142,15 @@ impl<'a> Decoder<'a> {
             }
             (_, argument) => argument.into(),
         }
+    }
+
+    /// Skips an integer or a decimal.
+    pub(super) fn skip_number(&mut self) {
+        if let Some(pair) = self.rest.strip_prefix(&DECIMAL) {
+            self.rest = pair;
+            self.wide();
+        }
+        self.wide();
     }
 
     #[inline(always)]

@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use aspen_tables::cbor::token::Token;
-use aspen_tables::scalar::{self, Decimal, Timestamp, Uuid};
+use aspen_tables::scalar::{self, Date, Decimal, Timestamp, Uuid};
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::codec::{Decoder, Encoder};
 
 /// A type that a field of a table can have: a boolean, a number of up to 64 bits, `Decimal`,
-/// `Timestamp`, `Uuid`, `String`, or an `Option`, `Vec`, array, tuple or `BTreeMap<String, _>` of
-/// columns. A `Vec<u8>` is a byte string.
+/// `Date`, `Timestamp`, `Uuid`, `String`, or an `Option`, `Vec`, array, tuple or
+/// `BTreeMap<String, _>` of columns. A `Vec<u8>` is a byte string.
 ///
 /// Derive it for your own enums and structs; `derive_serde` does so for WIT types. Variants are
 /// stored under their WIT names, such as `in-review`. To store another crate's type, wrap it in a
 /// newtype that delegates all three items to one of the types above.
 #[diagnostic::on_unimplemented(
     note = "derive `Column` for your own types; for times, money and ids, use `aspen_guest`'s \
-        `Timestamp`, `Decimal` and `Uuid`"
+        `Date`, `Timestamp`, `Decimal` and `Uuid`"
 )]
 pub trait Column: Sized {
     /// The type in a schema.
@@ -229,6 +229,20 @@ impl Summand for Decimal {
 
     fn sum(input: &mut Decoder<'_>) -> Decimal {
         input.value()
+    }
+}
+
+impl Column for Date {
+    const TYPE: Json = Json::Join("\"date\"", &[], "");
+
+    fn encode(&self, out: &mut Encoder) {
+        // The host rejects a year outside 1 to 9999, and names the field.
+        self.to_string().encode(out);
+    }
+
+    #[inline(always)]
+    fn decode(input: &mut Decoder<'_>) -> Self {
+        scalar::date_of(input.text()).unwrap_or_else(|| Decoder::mismatch())
     }
 }
 

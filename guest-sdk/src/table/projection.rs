@@ -1,5 +1,8 @@
-//! [`Projection`]: reading only some of a row's fields, and reading many rows by key.
+//! [`Projection`]: reading or changing only some of a row's fields, and reading many rows.
 
+use std::marker::PhantomData;
+
+use aspen_tables::TableError;
 use aspen_tables::limits::PAGE_ROWS_MAX;
 
 use super::codec::{Decoder, Encoder};
@@ -10,6 +13,15 @@ use crate::imports::Operation;
 /// A field of type `V` in the table `T`.
 #[derive(Debug)]
 pub struct Field<T, V>(#[doc(hidden)] pub u8, #[doc(hidden)] pub fn(&T) -> &V);
+
+/// A new value for one field of a row of `T`; see [`Field::set`].
+#[derive(Debug)]
+#[must_use]
+pub struct Change<T> {
+    position: u8,
+    value: Encoder,
+    table: PhantomData<T>,
+}
 
 /// What to read from each row: one [`Field`], or a tuple of up to 12 different ones.
 pub trait Projection<T> {
@@ -54,6 +66,13 @@ impl<T: Table, V: Column> Projection<T> for Field<T, V> {
 }
 
 impl<T, V: Column> Field<T, V> {
+    /// Returns the change that gives the field this value, for a table's `patch`.
+    pub fn set(&self, value: V) -> Change<T> {
+        let mut encoded = Encoder::default();
+        encoded.value(&value);
+        Change { position: self.0, value: encoded, table: PhantomData }
+    }
+
     /// Copies the value out of a row, without requiring `Clone`.
     #[cold]
     fn of(&self, row: &T) -> V {
@@ -118,4 +137,22 @@ pub fn get_many<T: Table, K, P: Projection<T>>(
         }
     }
     rows
+}
+
+#[doc(hidden)]
+pub fn patch<T: Table>(
+    key: &Encoder,
+    changes: impl IntoIterator<Item = Change<T>>,
+) -> Result<(), TableError> {
+    let changes = Vec::from_iter(changes);
+    let mut input = Encoder::default();
+    input.array(3).append(key).array(changes.len());
+    for change in &changes {
+        input.value(&change.position);
+    }
+    input.array(changes.len());
+    for change in &changes {
+        input.append(&change.value);
+    }
+    row::write::<T>(Operation::Patch, &input).map(drop)
 }

@@ -28,6 +28,7 @@ pub trait Row: Sized {
 /// A write fails with a [`TableError`] of the kind `Duplicate` if it violates a unique index, and
 /// `Invalid` if the tag is empty or contains `}`, or if the row or one of its keys is too large. A
 /// failed write changes nothing. Return the error with `?` to discard the call's other writes too.
+/// [`TableError::constraint`] names the violated index and its fields.
 pub trait Table: Row {
     /// A struct with a `Field` for each field of the row, from which a projection selects.
     type Fields;
@@ -128,7 +129,7 @@ pub(super) fn writes<T: Table>() -> u64 {
     WRITES.with(|all| all[const { counter(T::NAME) }].get())
 }
 
-fn count_write<T: Table>() {
+pub(super) fn count_write<T: Table>() {
     WRITES.with(|all| all[const { counter(T::NAME) }].update(|count| count + 1));
 }
 
@@ -143,7 +144,10 @@ const fn counter(table: &str) -> usize {
     hash
 }
 
-fn write<T: Table>(operation: Operation, input: &Encoder) -> Result<Vec<u8>, TableError> {
+pub(super) fn write<T: Table>(
+    operation: Operation,
+    input: &Encoder,
+) -> Result<Vec<u8>, TableError> {
     count_write::<T>();
     execute::<T>(operation, input)
 }

@@ -7,17 +7,21 @@ use std::ops::{Bound, RangeBounds};
 use super::codec::{Decoder, Encoder};
 use super::column::{Argument, Column, Summand};
 use super::projection::{Projection, Whole};
-use super::row::{Table, select, writes};
+use super::row::{Table, count_write, select, writes};
 use crate::imports::Operation;
 
 /// An iterator over the selected rows, in the order of the index and then of the primary key.
 /// `Next` lists the types of the fields that can still narrow the selection.
 ///
-/// Rows are fetched on demand, so use `take(n)` on data that grows. The iterator visits each row
+/// Rows are fetched on demand, so use `limit(n)` on data that grows. The iterator visits each row
 /// that was selected when it started, once and with its current values, unless the call has since
 /// deleted it or moved it out of the selection.
 ///
-/// The call faults if a range is reversed or on an enum, or if a cursor is from another selection.
+/// As in SQL, the cursor, `skip` and `limit` apply in this order and in the final direction,
+/// whichever method comes first.
+///
+/// The call faults if a range is reversed, if a cursor is from another selection, or if an index on
+/// a list is read without a value for it.
 #[derive(Debug)]
 #[must_use]
 pub struct Select<T, Next, P = Whole> {
@@ -26,9 +30,44 @@ pub struct Select<T, Next, P = Whole> {
     types: PhantomData<(T, Next)>,
 }
 
-/// The marker for a selection of the groups of a sum of `F`, or of a count if `F` is `()`.
+/// The marker for a selection of the groups of a sum of `F`, or of a count if `F` is `()`. `K` is a
+/// tuple of the fields that identify a group.
 #[derive(Debug)]
-pub struct Groups<T, F>(PhantomData<(T, F)>);
+pub struct Groups<T, F, K>(PhantomData<(T, F, K)>);
+
+/// One group of a count or sum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group<K, S = ()> {
+    /// A tuple of the tag, unless the index is global or table-wide, and of the index's fields.
+    pub key: K,
+    /// The number of rows.
+    pub count: u64,
+    pub sum: S,
+}
+
+/// Several values for one field of a selection; see [`any_of`].
+#[derive(Clone, Debug)]
+pub struct AnyOf<I>(I);
+
+/// Matches any of several values, like SQL's `IN`: `Post::by_author(any_of(&authors))`.
+///
+/// The rows of all values are merged in the order of the fields that follow. This costs one search
+/// per value, and a selection may have up to 1,000 combinations of values.
+pub fn any_of<I: IntoIterator>(values: I) -> AnyOf<I> {
+    AnyOf(values)
+}
+
+impl<F, I: IntoIterator<Item: Argument<F>>> Argument<F> for AnyOf<I> {
+    fn write(self, out: &mut Encoder) {
+        let mut values = Encoder::default();
+        let mut count = 0;
+        for value in self.0 {
+            values.argument(value);
+            count += 1;
+        }
+        out.case("in", true).array(count).append(&values);
+    }
+}
 
 /// The sizes of an iterator's first page and of its largest.
 const PAGE_FIRST: u32 = 4;
@@ -48,6 +87,10 @@ struct State {
     reverse: bool,
     /// The position before the page.
     cursor: Option<Vec<u8>>,
+    /// The number of rows between the cursor and the page.
+    skip: u64,
+    /// The number of rows that may still be read.
+    remaining: Option<u64>,
     /// The number by which the host recognizes the pages of one iteration.
     iterator: Option<u64>,
     page: Page,
@@ -71,12 +114,22 @@ impl<T, Next> Select<T, Next> {
     pub fn new<F>(index: Option<&'static str>, first: impl Argument<F>) -> Self {
         State { index, ..State::default() }.narrow(first)
     }
+
+    #[doc(hidden)]
+    pub fn all(index: &'static str) -> Self {
+        State { index: Some(index), ..State::default() }.select(Whole)
+    }
 }
 
 impl<T, Field: Column, Rest> Select<T, (Field, Rest)> {
     /// Selects the rows in which the next field has this value.
     pub fn eq(self, value: impl Argument<Field>) -> Select<T, Rest> {
         self.state.narrow(value)
+    }
+
+    /// Selects the rows in which the next field has one of these values; see [`any_of`].
+    pub fn any_of(self, values: impl IntoIterator<Item: Argument<Field>>) -> Select<T, Rest> {
+        self.state.narrow::<_, _, Field>(any_of(values))
     }
 
     /// Selects the rows in which the next field, which must be an `Option`, is `None`.
@@ -114,6 +167,37 @@ impl<T: Table, Next, P: Projection<T>> Select<T, Next, P> {
         State { cursor, page: Page::default(), ..self.state }.select(self.projection)
     }
 
+    /// Skips `count` rows. The host steps over their keys without reading the rows, but a cursor
+    /// is cheaper for deep pages.
+    pub fn skip(mut self, count: usize) -> Self {
+        self.state.leave_page();
+        self.state.skip = self.state.skip.saturating_add(count as u64);
+        self
+    }
+
+    /// Selects at most `count` rows. Unlike `take`, this fetches them all at once.
+    pub fn limit(mut self, count: usize) -> Self {
+        self.state.leave_page();
+        self.state.remaining = Some(self.state.remaining.unwrap_or(u64::MAX).min(count as u64));
+        self
+    }
+
+    /// Returns the number of rows, at the cost of their keys. A `#[count]` is cheaper for many.
+    pub fn count(self) -> usize {
+        self.execute(Operation::Count)
+    }
+
+    /// Returns true if there is a row, without reading it.
+    pub fn exists(self) -> bool {
+        self.limit(1).count() > 0
+    }
+
+    /// Deletes the rows, and returns their number.
+    pub fn delete(self) -> usize {
+        count_write::<T>();
+        self.execute(Operation::DeleteMany)
+    }
+
     /// Returns the first row.
     pub fn first(mut self) -> Option<P::Output> {
         self.read(Some(1))
@@ -124,8 +208,18 @@ impl<T: Table, Next, P: Projection<T>> Select<T, Next, P> {
     pub fn page(mut self, limit: u32) -> (Vec<P::Output>, Option<Vec<u8>>) {
         let rows = (1..=limit).rev().map_while(|left| self.read(Some(left))).collect();
         let page = self.state.leave_page();
-        let is_done = page.is_last && page.offset == page.encoded.len();
+        let is_at_end = page.is_last && page.offset == page.encoded.len();
+        let is_done = is_at_end || self.state.remaining == Some(0);
         (rows, self.state.cursor.filter(|_| !is_done))
+    }
+
+    /// Executes an operation that takes ROWS and returns their number.
+    fn execute(mut self, operation: Operation) -> usize {
+        let state = &mut self.state;
+        state.leave_page();
+        let mut input = state.request(8);
+        input.value(&state.reverse).value(&state.remaining).value(&state.cursor).value(&state.skip);
+        Decoder::from_host(&select::<T>(operation, &input)).value::<u64>() as usize
     }
 
     /// Returns the next row. `wanted` is the number of rows to be read, unless this is an
@@ -155,18 +249,24 @@ impl<T: Table, Next, P: Projection<T>> Select<T, Next, P> {
             return None;
         }
         let previous = state.leave_page().limit;
+        let remaining = state.remaining.map(|rows| u32::try_from(rows).unwrap_or(u32::MAX));
+        if remaining == Some(0) {
+            return None;
+        }
         let limit = wanted.unwrap_or_else(|| {
             state.iterator.get_or_insert_with(|| ITERATORS.replace(ITERATORS.get() + 1));
             match previous {
-                0 => PAGE_FIRST,
+                0 => remaining.unwrap_or(PAGE_FIRST),
                 // A loop that writes discards the rest of each page.
                 _ if is_stale => 1,
                 _ => PAGE_MAX.min(previous.saturating_mul(4)),
             }
         });
-        let mut input = state.request(9);
+        let limit = limit.min(remaining.unwrap_or(u32::MAX));
+        let mut input = state.request(10);
         input.value(&state.reverse).value(&limit).value(&state.cursor).value(&state.iterator);
         self.projection.request(&mut input);
+        input.value(&state.skip);
         let encoded = select::<T>(Operation::Scan, &input);
         let (more, _, mut rows) = split(&encoded);
         let count = rows.length();
@@ -185,20 +285,42 @@ impl<T: Table, Next, P: Projection<T>> Iterator for Select<T, Next, P> {
     }
 }
 
-impl<T: Table, F: Summand, Next> Select<Groups<T, F>, Next> {
+impl<T: Table, F: Summand, K: Column, Next> Select<Groups<T, F, K>, Next> {
     /// Returns the sum over the selected groups: an `i128` or a `Decimal`. A `#[count]` does not
     /// have this method.
     pub fn sum(self) -> F::Sum {
         self.total(|_, rest| F::sum(rest))
     }
+
+    /// Like [`Self::groups`], with the sum of each group.
+    pub fn sums(self) -> Vec<Group<K, F::Sum>> {
+        self.read_groups(F::sum)
+    }
 }
 
-impl<T: Table, F, Next> Select<Groups<T, F>, Next> {
+impl<T: Table, F, K: Column, Next> Select<Groups<T, F, K>, Next> {
     /// Returns the number of rows in the selected groups, at the cost of scanning the groups.
     pub fn count(self) -> u64 {
-        self.total(|count, _| {
-            count.try_into().expect("a count is negative; run `aspen table check`")
-        })
+        self.total(|count, _| row_count(count))
+    }
+
+    /// Returns the selected groups that have rows, in the order of the index. The call faults if
+    /// there are more than 10,000.
+    pub fn groups(self) -> Vec<Group<K>> {
+        self.read_groups(|output| output.skip_number())
+    }
+
+    fn read_groups<S>(self, sum: impl Fn(&mut Decoder<'_>) -> S) -> Vec<Group<K, S>> {
+        let output = select::<T>(Operation::Groups, &self.state.request(4));
+        let mut output = Decoder::from_host(&output);
+        let mut groups = vec![];
+        for _ in 0..output.length() {
+            output.length();
+            let key = output.value();
+            let count = row_count(output.wide());
+            groups.push(Group { key, count, sum: sum(&mut output) });
+        }
+        groups
     }
 
     fn total<R>(self, read: impl FnOnce(i128, &mut Decoder<'_>) -> R) -> R {
@@ -228,6 +350,8 @@ impl State {
             let (_, cursors, _) = split(&page.encoded);
             let offset = |at: usize| u32::from_le_bytes(cursors.as_chunks().0[at]) as usize;
             self.cursor = Some(cursors[offset(page.rows_read - 1)..offset(page.rows_read)].into());
+            self.skip = 0;
+            self.remaining = self.remaining.map(|rows| rows - page.rows_read as u64);
         }
         page
     }
@@ -246,6 +370,10 @@ impl State {
         };
         out
     }
+}
+
+fn row_count(count: i128) -> u64 {
+    count.try_into().expect("a count is negative; run `aspen table check`")
 }
 
 /// Splits `[more, CURSORS, [ROW...]]`.

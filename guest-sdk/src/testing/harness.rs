@@ -161,6 +161,8 @@ impl Harness {
     ) -> (thread::Result<T>, Writes) {
         self.world.log.clear();
         self.world.first_key = None;
+        self.world.written_keys = 0;
+        self.world.written_bytes = 0;
         self.world.draws = 0;
         self.world.fuel = None;
         // A global index makes only the call that uses it a cross-shard call.

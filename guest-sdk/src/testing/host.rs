@@ -118,7 +118,7 @@ pub(super) fn force_delete(key: &[u8]) -> bool {
             world.write(key, None);
         } else {
             // The key did not exist before this call, so there is nothing to write.
-            world.writes.remove(key);
+            world.discard_write(key);
         }
     });
     existed

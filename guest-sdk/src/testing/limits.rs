@@ -5,7 +5,7 @@
 
 pub(super) const KEY_BYTES_MAX: usize = 1024;
 pub(super) const VALUE_BYTES_MAX: usize = 1 << 20;
-pub(super) const WRITES_MAX: usize = 1024;
+pub(super) const WRITES_MAX: usize = 16_384;
 pub(super) const WRITES_BYTES_MAX: usize = 4 << 20;
 pub(super) const GET_MANY_KEYS_MAX: usize = 1024;
 pub(super) const PAGE_ENTRIES_MAX: usize = 1000;

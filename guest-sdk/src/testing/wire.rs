@@ -84,7 +84,7 @@ fn encode(ty: &Json, input: &mut &[u8]) -> Result<Json, Error> {
         }
         ("Unit", Token::Null) => Json::Null,
         ("Bool", Token::Bool(value)) => value.into(),
-        ("Char" | "String" | "Decimal" | "Uuid", Token::Text(text)) => text.into(),
+        ("Char" | "String" | "Decimal" | "Date" | "Uuid", Token::Text(text)) => text.into(),
         ("F32" | "F64", Token::Float(number)) => hex(&number.to_be_bytes()).into(),
         ("Timestamp", Token::Text(text)) => {
             scalar::parse_timestamp(text)?.timestamp_micros().to_string().into()
@@ -141,7 +141,9 @@ fn decode(ty: &Json, value: &Json, out: &mut Vec<u8>) -> Result<(), Error> {
     match kind(ty) {
         ("Unit", _) => Token::Null.write(out),
         ("Bool", _) => Token::Bool(*value == true).write(out),
-        ("Char" | "String" | "Decimal" | "Uuid", _) => Token::Text(text(value)?).write(out),
+        ("Char" | "String" | "Decimal" | "Date" | "Uuid", _) => {
+            Token::Text(text(value)?).write(out)
+        }
         ("F32" | "F64", _) => {
             Token::Float(f64::from_be_bytes(unhex(value)?[..].try_into()?)).write(out)
         }

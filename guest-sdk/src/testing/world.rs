@@ -29,6 +29,10 @@ pub(super) struct World {
     pub first_key: Option<Vec<u8>>,
     /// Writes of the running call.
     pub writes: Writes,
+    /// The number of those writes, without the records of TTLs.
+    pub written_keys: usize,
+    /// The size of their keys and values, in bytes.
+    pub written_bytes: usize,
     /// The table iterators of the running call.
     pub scans: Scans,
     /// Number of host calls remaining until the simulated crash.
@@ -149,16 +153,31 @@ impl World {
     /// Adds a write to the running call. Panics if this exceeds the write limits.
     pub(super) fn write(&mut self, key: &[u8], value: Option<Vec<u8>>) {
         self.writes.remove(&ttl_key(key));
+        self.discard_write(key);
+        if let Some(bytes) = counted_bytes(key, value.as_deref()) {
+            self.written_keys += 1;
+            self.written_bytes += bytes;
+        }
         self.writes.insert(key.to_vec(), value);
-        let size = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| {
-            key.len() + value.as_ref().map_or(0, Vec::len)
-        };
-        let ttls = ttl_key(&[]);
-        let writes = self.writes.iter().filter(|(key, _)| !key.starts_with(&ttls));
-        let bytes: usize = writes.clone().map(size).sum();
-        assert!(writes.count() <= WRITES_MAX, "a call writes at most {WRITES_MAX} keys");
+
+        let bytes = self.written_bytes;
+        assert!(self.written_keys <= WRITES_MAX, "a call writes at most {WRITES_MAX} keys");
         assert!(bytes <= WRITES_BYTES_MAX, "a call writes at most {WRITES_BYTES_MAX} bytes");
     }
+
+    /// Removes the running call's write to a key, if it has one.
+    pub(super) fn discard_write(&mut self, key: &[u8]) {
+        let Some(value) = self.writes.remove(key) else { return };
+        if let Some(bytes) = counted_bytes(key, value.as_deref()) {
+            self.written_keys -= 1;
+            self.written_bytes -= bytes;
+        }
+    }
+}
+
+/// Returns the size of a write, or `None` if it does not count toward the limits.
+fn counted_bytes(key: &[u8], value: Option<&[u8]>) -> Option<usize> {
+    (!key.starts_with(&ttl_key(&[]))).then_some(key.len() + value.map_or(0, <[u8]>::len))
 }
 
 /// Returns the key of the record that holds a key's TTL.

@@ -4,6 +4,7 @@
 //! null, bool, integer, string, bytes    the CBOR item (RFC 8949), in its shortest form
 //! float                                 64 bits, with one NaN
 //! decimal                               tag 4: [-scale, mantissa]
+//! date                                  text, such as "2030-01-31"
 //! timestamp                             an integer: microseconds since 1970
 //! uuid                                  16 bytes
 //! list, tuple                           an array
@@ -20,7 +21,7 @@ use std::io::Write;
 
 use crate::cbor::token::{NAN_BITS, Token};
 use crate::error::TableError;
-use crate::scalar::{TIMESTAMP_MICROS, Uuid};
+use crate::scalar::{TIMESTAMP_MICROS, Uuid, date_of};
 use crate::schema::Encoding;
 use crate::types::{SAFE_INTEGER_MAX, Type};
 use crate::value::Value;
@@ -70,8 +71,9 @@ impl Type {
             (Self::F64, Token::Float(_)) => true,
             (&Self::Decimal(Some((precision, scale))), Token::Decimal(it)) => {
                 it.scale() == u32::from(scale)
-                    && it.mantissa().unsigned_abs() < 10_u64.pow(precision.into()).into()
+                    && it.mantissa().unsigned_abs() < 10_u128.pow(precision.into())
             }
+            (Self::Date, Token::Text(text)) => date_of(text).is_some(),
             (Self::Timestamp, _) => {
                 TIMESTAMP_MICROS.contains(&token.to_integer()?.try_into().ok()?)
             }

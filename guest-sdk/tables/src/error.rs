@@ -7,6 +7,16 @@ use std::fmt;
 pub struct TableError {
     kind: TableErrorKind,
     message: String,
+    constraint: Option<Box<Constraint>>,
+}
+
+/// The primary key or the unique index that a row violates.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Constraint {
+    /// The name of the unique index, or `None` for the primary key.
+    pub index: Option<String>,
+    /// The fields of the index or of the primary key, in their order.
+    pub fields: Vec<String>,
 }
 
 /// The category of a [`TableError`]. A function sees only the first three; the others end the call.
@@ -30,7 +40,14 @@ pub enum TableErrorKind {
 impl TableErrorKind {
     /// Creates an error of this kind.
     pub fn error(self, message: impl Into<String>) -> TableError {
-        TableError { kind: self, message: message.into() }
+        TableError { kind: self, message: message.into(), constraint: None }
+    }
+}
+
+impl Constraint {
+    /// Creates an error of the kind `Duplicate`.
+    pub fn error(self, message: impl Into<String>) -> TableError {
+        TableError { constraint: Some(self.into()), ..TableErrorKind::Duplicate.error(message) }
     }
 }
 
@@ -39,10 +56,15 @@ impl TableError {
         self.kind
     }
 
+    /// Returns the violated constraint, if the kind is `Duplicate`.
+    pub fn constraint(&self) -> Option<&Constraint> {
+        self.constraint.as_deref()
+    }
+
     /// Prefixes the message with the table, field or element in which the error occurred.
     #[must_use]
     pub fn within(self, place: impl fmt::Display) -> Self {
-        self.kind.error(format!("{place}: {self}"))
+        TableError { message: format!("{place}: {self}"), ..self }
     }
 }
 

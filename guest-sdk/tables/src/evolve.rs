@@ -281,7 +281,8 @@ impl Descriptor {
             if wanted > current {
                 return self.migration_conflict(declared, purpose);
             }
-            self.field_conflict(declared).or_else(|| self.index_conflict(declared))
+            let conflict = self.field_conflict(declared).or_else(|| self.index_conflict(declared));
+            conflict.or_else(|| self.order_conflict(declared, purpose))
         })
     }
 
@@ -311,7 +312,9 @@ impl Descriptor {
         };
         let old = fields(&self.fields, &self.key);
         let new = fields(&declared.fields, &declared.key);
-        let is_same = |(old, new)| self.field_of(new) == Some(old) && is_compatible(old, new);
+        let is_same = |(old, new)| {
+            self.field_of(new) == Some(old) && is_compatible(old, new) && has_same_order(old, new)
+        };
         (old.len() != new.len() || !old.iter().zip(&new).all(is_same)).then(|| {
             format!(
                 "the primary key ({}) cannot become ({}); use a new table",
@@ -358,6 +361,31 @@ impl Descriptor {
         })
     }
 
+    /// Keys have the positions of an enum's cases, so whoever uses them must agree on the order.
+    fn order_conflict(&self, declared: &Schema, purpose: Use) -> Option<String> {
+        for new in &declared.fields {
+            let Some(old) = self.field_of(new).filter(|old| !has_same_order(old, new)) else {
+                continue;
+            };
+            let has_index = self.indexes.iter().any(|it| it.index.fields.contains(&old.name));
+            let declares_index = declared.indexes.iter().any(|it| it.fields.contains(&new.name));
+            let is_conflict = match purpose {
+                Use::Call => has_index && declares_index,
+                // The declared order would replace the registered one.
+                Use::Registration if new.ty.covers(&old.ty) => has_index,
+                Use::Registration => declares_index,
+            };
+            if is_conflict {
+                return Some(format!(
+                    "`{old}` becomes `{new}`, which changes the order of an index; add cases at \
+                     the end, or declare version {} with a migration function",
+                    self.version.saturating_add(1)
+                ));
+            }
+        }
+        None
+    }
+
     fn migration_conflict(&self, declared: &Schema, purpose: Use) -> Option<String> {
         let Some(previous) = &declared.previous else {
             return Some(format!("rows of version {} need a migration function", self.version));
@@ -382,6 +410,14 @@ impl Descriptor {
 fn is_compatible(old: &Field, new: &Field) -> bool {
     new.ty.covers(&old.ty)
         || (old.ty.covers(&new.ty) && old.widened_from.contains(&checksum_of(&new.ty)))
+}
+
+/// Returns false if the field is an enum, and one of its cases has another position in `new`.
+fn has_same_order(old: &Field, new: &Field) -> bool {
+    match (old.ty.element().required(), new.ty.element().required()) {
+        (Type::Enum(old), Type::Enum(new)) => old.agrees_with(new),
+        _ => true,
+    }
 }
 
 fn checksum_of(ty: &Type) -> u32 {
@@ -431,5 +467,110 @@ impl Display for Change {
             }
             Self::Migrate(version) => write!(f, "migrate rows to version {version}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::schema::{MIGRATION_EXPORT, Previous};
+
+    /// Declares an enum and a list of it, with an index on each of the fields in `indexed`.
+    fn declare(cases: &[&str], indexed: &[&str]) -> Schema {
+        let mut indexes = vec![];
+        for name in indexed {
+            indexes.push(json!({"name": name, "kind": "index", "fields": [name]}));
+        }
+        let schema = json!({
+            "name": "task", "version": 1, "key": ["id"], "indexes": indexes,
+            "fields": [
+                {"name": "id", "type": "u32"},
+                {"name": "level", "type": {"option": {"enum": cases}}},
+                {"name": "levels", "type": {"list": {"enum": cases}}},
+            ],
+        });
+        Schema::parse(schema.to_string().as_bytes()).unwrap()
+    }
+
+    fn register(table: &Descriptor, declared: &Schema) -> Descriptor {
+        plan(Some(table), declared).unwrap().target.unwrap()
+    }
+
+    #[track_caller]
+    fn assert_refused(table: &Descriptor, declared: &Schema, reason: &str) {
+        let error = plan(Some(table), declared).unwrap_err();
+        assert_eq!(error.kind(), TableErrorKind::Schema);
+        assert!(error.to_string().contains(reason), "{error}");
+    }
+
+    fn migration(from: &Schema, to: Schema) -> Schema {
+        let previous = Previous { fields: from.fields.clone(), export: MIGRATION_EXPORT.into() };
+        Schema { version: 2, previous: Some(previous), ..to }
+    }
+
+    #[test]
+    fn indexed_enum_gains_cases_only_at_the_end() {
+        for field in ["level", "levels"] {
+            let old = declare(&["low", "high"], &[field]);
+            let table = Descriptor::new(&old, 1);
+            let next = register(&table, &declare(&["low", "high", "critical"], &[field]));
+            assert!(!table.needs_copy(&next));
+            next.admit(&old).unwrap();
+
+            for cases in [&["low", "medium", "high"][..], &["high", "low"][..]] {
+                assert_refused(&table, &declare(cases, &[field]), "add cases at the end");
+                // The table keeps an index that a declaration omits.
+                assert_refused(&table, &declare(cases, &[]), "add cases at the end");
+            }
+        }
+    }
+
+    #[test]
+    fn enum_may_be_reordered_until_it_is_indexed() {
+        let old = declare(&["low", "high"], &[]);
+        let new = declare(&["low", "medium", "high"], &["level"]);
+        let table = register(&Descriptor::new(&old, 1), &new);
+        assert_eq!(table.fields[1].ty, new.fields[1].ty);
+
+        // Older code may use the rows, but it would misread the keys of the index.
+        table.admit(&old).unwrap();
+        let error = table.admit(&declare(&["low", "high"], &["level"])).unwrap_err();
+        assert!(error.to_string().contains("changes the order of an index"), "{error}");
+    }
+
+    #[test]
+    fn index_cannot_be_declared_with_a_former_order() {
+        let first = Descriptor::new(&declare(&["low", "high"], &[]), 1);
+        let table = register(&first, &declare(&["low", "medium", "high"], &[]));
+        assert_refused(&table, &declare(&["low", "high"], &["level"]), "order of an index");
+    }
+
+    #[test]
+    fn migration_reorders_an_indexed_enum() {
+        let old = declare(&["low", "high"], &["level"]);
+        let new = migration(&old, declare(&["high", "low"], &["level"]));
+        let table = register(&Descriptor::new(&old, 1), &new);
+        assert_eq!(table.fields[1].ty, new.fields[1].ty);
+        assert_eq!(table.new_indexes().count(), 1);
+    }
+
+    #[test]
+    fn enum_in_the_primary_key_keeps_its_order_even_in_a_migration() {
+        let [old, extended, reordered] =
+            [&["low", "high"][..], &["low", "high", "critical"][..], &["high", "low"][..]]
+                .map(keyed_by_level);
+        let table = Descriptor::new(&old, 1);
+        assert_eq!(register(&table, &extended).fields[1].ty, extended.fields[1].ty);
+        assert_refused(&table, &reordered, "primary key");
+        assert_refused(&table, &migration(&old, reordered), "primary key");
+    }
+
+    fn keyed_by_level(cases: &[&str]) -> Schema {
+        let mut schema = declare(cases, &[]);
+        schema.fields[1].ty = schema.fields[1].ty.required().clone();
+        schema.key.push("level".into());
+        schema
     }
 }

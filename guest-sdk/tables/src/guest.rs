@@ -4,24 +4,27 @@
 //! that the registered descriptor, not the declaration, determines what is stored: older code
 //! preserves newer fields and maintains newer indexes.
 
-use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
+mod selections;
+
+use std::ops::Bound;
 
 use crate::cbor::token::Token;
 use crate::codec::Output;
 use crate::descriptor::Descriptor;
 use crate::error::TableError;
 use crate::error::TableErrorKind::{Corrupt, Invalid, NotFound, Pending};
-use crate::layout::{self, ROWS, SEQUENCES, SHADOWS, Selection};
-use crate::limits::{PAGE_ROWS_BYTES, PAGE_ROWS_MAX};
+use crate::layout::{self, SEQUENCES, Shape};
+use crate::limits::PAGE_ROWS_MAX;
 use crate::replicated::LocalCopy;
 use crate::row::{Row, Values};
 use crate::scans::Scans;
-use crate::schema::{Encoding, Field, Index, Schema, field, position};
+use crate::schema::{Encoding, Field, Schema, field, position};
+use crate::select::Selection;
 use crate::shadow::{is_stale, load};
-use crate::store::{CallStore, Item, Page};
+use crate::store::CallStore;
+use crate::types::list;
 use crate::value::{Value, count_values};
-use crate::write::{Total, duplicate, replace};
+use crate::write::{duplicate, replace};
 
 /// An operation on a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +38,10 @@ pub enum Operation {
     Total,
     NextId,
     GetMany,
+    Count,
+    Groups,
+    DeleteMany,
+    Patch,
 }
 
 /// Executes an operation for a function that declares the table as `schema`.
@@ -63,20 +70,28 @@ fn run<S: CallStore>(
 ) -> Result<Vec<u8>, S::Error> {
     let out = Output::new(schema.encoding);
     let mut table = Table { store, scans, schema, selected: None, out, spare: Values::default() };
-    let list = |store: &mut S| -> Result<_, S::Error> {
+    let decoded = |store: &mut S| -> Result<_, S::Error> {
         store.charge(count_values(input))?;
         Ok(Value::decode(input)?.into_list()?)
     };
     match operation {
         Operation::Insert | Operation::Update | Operation::Upsert => table.put(operation, input),
-        Operation::Get => list(table.store).and_then(|key| table.get(key)),
-        Operation::GetMany => list(table.store).and_then(|input| table.get_many(input)),
-        Operation::Delete => list(table.store)
+        Operation::Get => decoded(table.store).and_then(|key| table.get(key)),
+        Operation::GetMany => decoded(table.store).and_then(|input| table.get_many(input)),
+        Operation::Delete => decoded(table.store)
             .and_then(|key| table.delete(key))
             .map(|existed| table.out.token(Token::Bool(existed))),
-        Operation::Scan => list(table.store).and_then(|input| table.scan(input)),
-        Operation::Total => list(table.store).and_then(|input| table.total(input)),
-        Operation::NextId => list(table.store)
+        Operation::Scan => decoded(table.store).and_then(|input| table.scan(input)),
+        Operation::Total => decoded(table.store).and_then(|input| table.total(input)),
+        Operation::Groups => decoded(table.store).and_then(|input| table.groups(input)),
+        Operation::Patch => table.patch(input),
+        Operation::Count => decoded(table.store)
+            .and_then(|input| table.count(input))
+            .map(|count| table.out.token(Token::integer(count as i128))),
+        Operation::DeleteMany => decoded(table.store)
+            .and_then(|input| table.delete_many(input))
+            .map(|count| table.out.token(Token::integer(count as i128))),
+        Operation::NextId => decoded(table.store)
             .and_then(|input| table.next_id(input))
             .map(|id| table.out.token(Token::Unsigned(id.into()))),
     }?;
@@ -94,27 +109,13 @@ struct Table<'a, S> {
     spare: Values,
 }
 
-/// The keys of a selection, and the prefix of the rows or the index.
-#[derive(Clone)]
-struct Keys {
-    prefix: Vec<u8>,
-    range: Range<Vec<u8>>,
-}
-
-impl Keys {
-    fn with_prefix(&self) -> Range<Vec<u8>> {
-        let key = |rest: &[u8]| [&self.prefix, rest].concat();
-        key(&self.range.start)..key(&self.range.end)
-    }
-
-    fn skip_to(&mut self, key: &[u8], reverse: bool) {
-        layout::resume(&mut self.range, &key[self.prefix.len()..], reverse);
-    }
-}
-
 impl<'a, S: CallStore> Table<'a, S> {
+    fn shape(&self) -> Shape<'a> {
+        (&self.schema.fields, &self.schema.key)
+    }
+
     fn key(&self, values: Vec<Value>) -> Result<Option<Vec<u8>>, TableError> {
-        layout::lookup_key(&self.schema.name, (&self.schema.fields, &self.schema.key), values)
+        layout::lookup_key(&self.schema.name, self.shape(), values)
     }
 
     fn read(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, S::Error> {
@@ -146,18 +147,25 @@ impl<'a, S: CallStore> Table<'a, S> {
 
     /// Restricts the output to a list of fields, unless `positions` is null.
     fn select_fields(&mut self, positions: Value) -> Result<(), TableError> {
-        if positions == Value::Null {
-            return Ok(());
-        }
-        let selected = self.selected.insert(vec![]);
-        for position in positions.into_list()? {
-            let at =
-                (0..self.schema.fields.len()).find(|at| position == Value::Integer(*at as i128));
-            let at = at.filter(|at| !selected.contains(at));
-            selected
-                .push(at.ok_or_else(|| Invalid.error("a selected field is unknown or repeated"))?);
+        if positions != Value::Null {
+            self.selected = Some(self.positions(positions)?);
         }
         Ok(())
+    }
+
+    /// Reads a list of the positions of distinct fields.
+    fn positions(&self, positions: Value) -> Result<Vec<usize>, TableError> {
+        let count = self.schema.fields.len() as i128;
+        let mut all = vec![];
+        for position in positions.into_list()? {
+            match position {
+                Value::Integer(at) if (0..count).contains(&at) && !all.contains(&(at as usize)) => {
+                    all.push(at as usize);
+                }
+                _ => return Err(Invalid.error("a selected field is unknown or repeated")),
+            }
+        }
+        Ok(all)
     }
 
     fn get(&mut self, key: Vec<Value>) -> Result<(), S::Error> {
@@ -223,6 +231,8 @@ impl<'a, S: CallStore> Table<'a, S> {
         self.store
             .charge(table.indexes.iter().map(|it| it.index.fields.len() + table.key.len()).sum())?;
         self.store.charge(before.map_or(0, Row::work))?;
+        let list_entries: usize = before.into_iter().chain(after).map(Row::list_entries).sum();
+        self.store.charge(list_entries * (1 + table.key.len()))?;
         replace(self.store, key, before, after)?;
         Ok(self.scans.record(key, before, after)?)
     }
@@ -230,7 +240,7 @@ impl<'a, S: CallStore> Table<'a, S> {
     fn put(&mut self, operation: Operation, input: &[u8]) -> Result<(), S::Error> {
         let Schema { name, fields, key, .. } = self.schema;
         let values = self.values(input)?;
-        let key = layout::primary_key(name, ROWS, key.iter().map(|name| values.get(fields, name)))?;
+        let key = layout::key_of(name, self.shape(), key.iter().map(|it| values.get(fields, it)))?;
         let stored = self.read(&key)?;
         let table = self.store.descriptor(&key)?;
         let is_registered = |(at, field): (usize, &Field)| {
@@ -256,6 +266,48 @@ impl<'a, S: CallStore> Table<'a, S> {
         self.replace(&table, &key, before.as_ref(), Some(&row))
     }
 
+    /// Takes `[KEY, FIELDS, [value...]]`.
+    fn patch(&mut self, mut input: &[u8]) -> Result<(), S::Error> {
+        let Schema { name, fields, key: key_fields, encoding, .. } = self.schema;
+        self.store.charge(count_values(input))?;
+        if Token::read(&mut input).ok() != Some(Token::Array(3)) {
+            return Err(malformed().into());
+        }
+        let key_values = Value::take(&mut input)?.into_list()?;
+        let positions = self.positions(Value::take(&mut input)?)?;
+        let changed: Vec<&Field> = positions.into_iter().map(|at| &fields[at]).collect();
+        let values = Values::take(changed.iter().copied(), *encoding, &mut input)?;
+        if !input.is_empty() {
+            return Err(malformed().into());
+        }
+
+        let Some(key) = self.key(key_values.clone())? else {
+            return Err(self.missing(&key_values).into());
+        };
+        let stored = self.read(&key)?;
+        let table = self.store.descriptor(&key)?;
+        if table.version < self.schema.version
+            || changed.iter().any(|field| position(&table.fields, &field.name).is_err())
+        {
+            return Err(unregistered(name).into());
+        }
+        let stored = stored.ok_or_else(|| self.missing(&key_values))?;
+        let before = load(self.store, &table, &key, &stored)?;
+        let after = before.patched(&changed, &values)?;
+        if let Some(field) = key_fields.iter().find(|field| !before.agrees_with(&after, field)) {
+            let reason = "is in the primary key, so it cannot change; insert a new row instead";
+            return Err(Invalid.error(format!("{field} {reason}")).into());
+        }
+        self.replace(&table, &key, Some(&before), Some(&after))
+    }
+
+    fn missing(&self, key: &[Value]) -> TableError {
+        let Schema { name, key: fields, .. } = self.schema;
+        let entries = fields.iter().zip(key);
+        let entries = entries.map(|(field, value)| format!("\"{field}\": {}", value.abbreviated()));
+        NotFound.error(format!("{name} has no row {{{}}}", list(entries)))
+    }
+
     fn delete(&mut self, key: Vec<Value>) -> Result<bool, S::Error> {
         let Some(key) = self.key(key)? else { return Ok(false) };
         let stored = self.read(&key)?;
@@ -264,215 +316,6 @@ impl<'a, S: CallStore> Table<'a, S> {
         let before = load(self.store, &table, &key, &stored)?;
         self.replace(&table, &key, Some(&before), None)?;
         Ok(true)
-    }
-
-    fn index(&self, name: &Value, is_aggregate: bool) -> Result<&'a Index, TableError> {
-        let mut indexes = self.schema.indexes.iter().filter(|it| it.is_aggregate() == is_aggregate);
-        let found = indexes.find(|it| matches!(name, Value::Text(name) if *name == it.name));
-        found.ok_or_else(|| name.mismatch(if is_aggregate { "a count or sum" } else { "an index" }))
-    }
-
-    fn select(&mut self, index: Option<&Index>, by: Selection) -> Result<Option<Keys>, S::Error> {
-        let Schema { name, fields, key, .. } = self.schema;
-        let Some(range) = by.range((fields, key), index)? else { return Ok(None) };
-        if index.is_some_and(|index| index.global) {
-            self.store.use_global_index()?;
-        }
-        let table = self.store.descriptor(&range.start)?;
-        let prefix = match index {
-            Some(_) if table.version < self.schema.version => {
-                return Err(unregistered(name).into());
-            }
-            Some(index) => layout::index_prefix(name, table.index(&index.name)?),
-            None => layout::prefix(name, ROWS),
-        };
-        Ok(Some(Keys { prefix, range }))
-    }
-
-    fn page(&mut self, keys: &Keys, reverse: bool, limit: usize) -> Result<Page, S::Error> {
-        if keys.range.is_empty() {
-            return Ok(Page::default());
-        }
-        self.store.scan(&keys.with_prefix(), reverse, limit)
-    }
-
-    /// Like [`Self::page`], for the keys as they were at `time`. Omits the rows that have since
-    /// been deleted or have left the selection `all`.
-    fn page_as_of(
-        &mut self,
-        time: usize,
-        (index, all): (Option<&Index>, &Keys),
-        mut keys: Keys,
-        reverse: bool,
-        limit: usize,
-    ) -> Result<Page, S::Error> {
-        let mut found = Page::default();
-        found.more = !keys.range.is_empty();
-        while found.items().len() == 0 && found.more {
-            let page = self.page(&keys, reverse, limit)?;
-            // Neither source is complete beyond its last key.
-            let end = page.resume_after();
-            let mut merged: BTreeMap<_, _> = page
-                .items()
-                .map(|(key, value)| (key.to_vec(), (Some(value.to_vec()), None)))
-                .collect();
-            let changes = self.scans.changes(keys.with_prefix(), time);
-            for (key, undo) in first(changes, reverse, limit + 1) {
-                self.store.charge(2)?;
-                merged.entry(key).or_insert((None, None)).1 = undo;
-            }
-            found.more = page.more || merged.len() > limit;
-            for (key, (current, undo)) in first(merged.into_iter(), reverse, limit) {
-                let value = match undo.map(|undo| undo.row) {
-                    None => current,
-                    Some(None) => None,
-                    Some(Some(row)) => self.if_selected(&row, index, all)?,
-                };
-                keys.skip_to(&key, reverse);
-                if let Some(value) = value {
-                    found.push(&key, &value);
-                }
-                if end == Some(&key) {
-                    break;
-                }
-            }
-            found.more &= !keys.range.is_empty();
-        }
-        Ok(found)
-    }
-
-    /// Returns a row, or its pointer in an index, if the row is among the keys `all`.
-    fn if_selected(
-        &mut self,
-        key: &[u8],
-        index: Option<&Index>,
-        all: &Keys,
-    ) -> Result<Option<Vec<u8>>, S::Error> {
-        let stored = self.store.get(key)?;
-        let Some((index, row)) = index.zip(stored.as_ref()) else { return Ok(stored) };
-        let table = self.store.descriptor(key)?;
-        let row = Row::decode(&table, row)?;
-        self.store.charge(row.work())?;
-        let entry = layout::entry_key(&row, table.index(&index.name)?)?;
-        let is_selected = entry.is_some_and(|entry| all.with_prefix().contains(&entry));
-        Ok(is_selected.then(|| layout::pointer(&table.name, key).into()))
-    }
-
-    /// Hints at the shadows of the stale rows in a page.
-    fn prefetch_shadows(&mut self, page: &Page, is_index: bool) -> Result<(), S::Error> {
-        let mut items = page.items();
-        let (Some((first, _)), Some(_)) = (items.next(), items.next()) else { return Ok(()) };
-        let table = self.store.descriptor(first)?;
-        if !table.has_stale_rows() {
-            return Ok(());
-        }
-        let stale = page.items().filter(|(_, row)| is_index || is_stale(&table, row));
-        let rows = stale.map(|(key, value)| if is_index { value } else { key });
-        let shadows: Vec<_> = rows.map(|row| layout::sibling(&table.name, SHADOWS, row)).collect();
-        self.store.prefetch(shadows.iter().map(|key| &key[..]))
-    }
-
-    fn scan(&mut self, mut input: Vec<Value>) -> Result<(), S::Error> {
-        let fields = if input.len() > 8 { input.pop() } else { None };
-        self.select_fields(fields.unwrap_or_default())?;
-        let iterator = if input.len() > 7 { input.pop() } else { None };
-        let [index, equal, lower, upper, Value::Bool(reverse), Value::Integer(limit @ 1..), after] =
-            exactly(input)?
-        else {
-            return Err(malformed().into());
-        };
-        let index = (index != Value::Null).then(|| self.index(&index, false)).transpose()?;
-        let by = selection([equal, lower, upper])?;
-        let Some(all) = self.select(index, by.clone())? else {
-            return self.output_page(&Page::default(), index, &[]);
-        };
-        let mut keys = all.clone();
-        match after {
-            Value::Bytes(cursor) => {
-                let shape = (&self.schema.fields[..], &self.schema.key[..]);
-                let position = by.position(shape, index, &all.prefix, &cursor)?;
-                layout::resume(&mut keys.range, position, reverse);
-            }
-            Value::Null => {}
-            other => return Err(other.mismatch("a cursor").into()),
-        }
-        let limit = limit.min(PAGE_ROWS_MAX as i128) as usize;
-        let time = match iterator.unwrap_or_default() {
-            Value::Integer(iterator) => self.scans.start(iterator, &all.prefix),
-            Value::Null => None,
-            _ => return Err(malformed().into()),
-        };
-        let mut page = match time {
-            Some(time) => self.page_as_of(time, (index, &all), keys, reverse, limit)?,
-            None => self.page(&keys, reverse, limit)?,
-        };
-        if index.is_some() {
-            let name = &self.schema.name;
-            let rows = page.items().map(|(key, value)| (key, layout::pointed_key(name, value)));
-            page = Page::new(rows, page.more);
-            self.store.prefetch(page.items().map(|(_, row)| row))?;
-        }
-        self.prefetch_shadows(&page, index.is_some())?;
-        self.output_page(&page, index, &all.prefix)
-    }
-
-    /// Writes `[more, CURSORS, [ROW...]]` with as much of a page as fits.
-    fn output_page(
-        &mut self,
-        page: &Page,
-        index: Option<&Index>,
-        prefix: &[u8],
-    ) -> Result<(), S::Error> {
-        let mut count = 0;
-        for (key, value) in page.items() {
-            if self.out.size() >= PAGE_ROWS_BYTES {
-                break;
-            }
-            if let Some(Index { name, .. }) = index {
-                let dangling = || Corrupt.error(format!("index {name} refers to a missing row"));
-                let stored = self.store.get(value)?.ok_or_else(dangling)?;
-                self.output(value, &stored)?;
-            } else {
-                self.output(key, value)?;
-            }
-            count += 1;
-        }
-        let mut rows = std::mem::take(&mut self.out.items);
-        self.out.token(Token::Array(3));
-        self.out.token(Token::Bool(page.more || count < page.items().len()));
-        self.out.token(Token::Bytes(&cursors(prefix, page.items().take(count))));
-        self.out.token(Token::Array(count));
-        self.out.items.append(&mut rows);
-        self.out.end_array();
-        self.out.end_array();
-        Ok(())
-    }
-
-    fn total(&mut self, input: Vec<Value>) -> Result<(), S::Error> {
-        let [index, equal, lower, upper] = exactly(input)?;
-        let index = self.index(&index, true)?;
-        let total = self.add_up(index, selection([equal, lower, upper])?)?;
-        self.out.token(Token::Array(2));
-        self.out.token(Token::integer(total.count));
-        self.out.token(match total.typed_sum(&self.schema.fields, index)? {
-            Value::Decimal(sum) => Token::Decimal(sum),
-            _ => Token::integer(total.sum),
-        });
-        self.out.end_array();
-        Ok(())
-    }
-
-    fn add_up(&mut self, index: &Index, by: Selection) -> Result<Total, S::Error> {
-        let mut total = Total::default();
-        let Some(mut keys) = self.select(Some(index), by)? else { return Ok(total) };
-        loop {
-            let page = self.page(&keys, false, PAGE_ROWS_MAX)?;
-            for (_, cell) in page.items() {
-                total = total.plus(Total::decode(Some(cell))?);
-            }
-            let Some(last) = page.resume_after() else { return Ok(total) };
-            keys.skip_to(last, false);
-        }
     }
 
     fn next_id(&mut self, input: Vec<Value>) -> Result<u64, S::Error> {
@@ -524,12 +367,6 @@ impl<'a, S: CallStore> Table<'a, S> {
             Ok(self.key(values)?.map_or(Ok(None), |key| self.read(&key))?.is_some())
         }
     }
-
-    /// Returns a page with the last row of a selection, if it has any.
-    fn last_row(&mut self, by: Selection) -> Result<Page, S::Error> {
-        let Some(keys) = self.select(None, by)? else { return Ok(Page::default()) };
-        self.page(&keys, true, 1)
-    }
 }
 
 /// Returns the field that follows the tag in a row's primary key, if a sequence should continue
@@ -551,41 +388,6 @@ fn id_max(fields: &[Field], key: &[String]) -> Option<i128> {
 /// `Corrupt` if the value is not a record of an unsigned integer.
 pub fn decode_id(stored: &[u8]) -> Result<u64, TableError> {
     crate::cbor::from_bytes(stored).map_err(|_| Corrupt.error("a sequence is corrupt"))
-}
-
-/// Returns the offsets at which each cursor starts and the last one ends, and then the cursors.
-fn cursors<'a>(prefix: &[u8], mut items: impl ExactSizeIterator<Item = Item<'a>>) -> Vec<u8> {
-    const OFFSET_BYTES: usize = size_of::<u32>();
-    let suffix = layout::cursor(prefix, prefix);
-    let mut out = vec![0; OFFSET_BYTES * (items.len() + 1)];
-    for at in 0..=items.len() {
-        let offset = out.len() as u32;
-        out[OFFSET_BYTES * at..][..OFFSET_BYTES].copy_from_slice(&offset.to_le_bytes());
-        if let Some((key, _)) = items.next() {
-            out.extend_from_slice(&key[prefix.len()..]);
-            out.extend_from_slice(&suffix);
-        }
-    }
-    out
-}
-
-fn selection([equal, lower, upper]: [Value; 3]) -> Result<Selection, TableError> {
-    Ok(Selection { equal: equal.into_list()?, lower: bound(lower)?, upper: bound(upper)? })
-}
-
-fn bound(value: Value) -> Result<Bound<Value>, TableError> {
-    if value == Value::Null {
-        return Ok(Bound::Unbounded);
-    }
-    match exactly(value.into_list()?)? {
-        [value, Value::Bool(true)] => Ok(Bound::Included(value)),
-        [value, Value::Bool(false)] => Ok(Bound::Excluded(value)),
-        _ => Err(malformed()),
-    }
-}
-
-fn first<T>(items: impl DoubleEndedIterator<Item = T>, reverse: bool, limit: usize) -> Vec<T> {
-    if reverse { items.rev().take(limit).collect() } else { items.take(limit).collect() }
 }
 
 fn exactly<const N: usize>(values: Vec<Value>) -> Result<[Value; N], TableError> {

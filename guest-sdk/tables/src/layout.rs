@@ -4,7 +4,9 @@
 //! @table/NAME/row/{TAG}(key)                               the row
 //! @table/NAME/index/INDEX/SINCE/{TAG}(fields, key)         {TAG}(key), in a local index
 //! @table/NAME/index/INDEX/SINCE/={(first)}(rest, tag, key) {TAG}(key), in a global index
+//! @table/NAME/index/INDEX/SINCE/>(fields, tag, key)|{TAG}  {TAG}(key), in a table-wide index
 //! @table/NAME/index/INDEX/SINCE/{...}(fields, cell)        [count, sum]
+//! @table/NAME/index/INDEX/SINCE/>(fields)|{TAG}(cell)      the same for one tag, if table-wide
 //! @table/NAME/sequence/{TAG}                               the last id
 //! @table/NAME/schema/{N}                                   the descriptor, once per shard
 //! @table/NAME/new/{TAG}(key)                               a shadow row, during a schema change
@@ -12,23 +14,27 @@
 //! @table/NAME/copy/{NNNN}/row/...                          a shard's copy of a replicated key
 //! ```
 //!
-//! An integer tag is preceded by bytes that make it sort numerically, as in `b{12}`.
+//! An integer tag is preceded by bytes that make it sort numerically, as in `b{12}`. An enum is the
+//! position of its case.
 //!
 //! An entry of a unique index omits the primary key unless a field is null, so that duplicates
 //! collide. Guarantees that entries sort by their fields and then by primary key, and that all keys
 //! of a table share one prefix, to which permissions and quotas can refer.
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
 use std::io::Write;
-use std::ops::{Bound, Range};
+use std::ops::Range;
+
+use chrono::Datelike;
 
 use crate::descriptor::{Descriptor, IndexDescriptor};
 use crate::error::TableError;
-use crate::error::TableErrorKind::Invalid;
-use crate::limits::ROW_KEY_BYTES_MAX;
+use crate::error::TableErrorKind::{Corrupt, Invalid, Schema};
+use crate::limits::{LIST_ENTRIES_MAX, ROW_KEY_BYTES_MAX};
 use crate::row::Row;
+use crate::scalar::{Date, Decimal};
 use crate::schema::{Field, Index, IndexKind, field};
-use crate::tuple::{self, ESCAPE};
+use crate::tuple;
 use crate::types::{Type, list};
 use crate::value::Value;
 
@@ -50,14 +56,36 @@ const COPIED: [&str; 4] = [ROWS, INDEXES, SEQUENCES, SHADOWS];
 /// The number of bytes that a copy adds to a key, on any shard.
 const COPY_BYTES: usize = "copy/{0000}/".len();
 
-/// A selection of rows or groups: values for the leading fields, and bounds on the next field.
-/// Nulls are outside any bounds.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Selection {
-    /// The values, starting with the tag, or with the first field of a global index.
-    pub equal: Vec<Value>,
-    pub lower: Bound<Value>,
-    pub upper: Bound<Value>,
+/// The first byte of the entries of a global and of a table-wide index.
+const GLOBAL: u8 = b'=';
+const TABLE_WIDE: u8 = b'>';
+
+/// Precedes the tag in an entry of a table-wide index.
+const TAG_SEPARATOR: u8 = b'|';
+
+/// The fields of a table, and the names of those in its primary key.
+pub type Shape<'a> = (&'a [Field], &'a [String]);
+
+/// Replaces each byte from `first` to `last` with `first` and a digit, which preserves the order.
+#[derive(Clone, Copy)]
+struct Escaping {
+    first: u8,
+    last: u8,
+}
+
+/// Keeps the first field of a global index from closing its braces.
+const IN_TAG: Escaping = Escaping { first: b'|', last: b'}' };
+
+/// Keeps the fields of a table-wide index from opening a tag, and from looking like the separator.
+const BEFORE_TAG: Escaping = Escaping { first: b'z', last: TAG_SEPARATOR };
+
+/// Writes the values of a key in the order of [`ordering`].
+#[derive(Clone)]
+pub(crate) struct KeyWriter<'a> {
+    pub key: Vec<u8>,
+    fields: &'a [Field],
+    index: Option<&'a Index>,
+    is_first: bool,
 }
 
 /// Returns the prefix of one part of a table, or of the whole table if `part` is empty.
@@ -131,8 +159,8 @@ pub fn index_prefix(table: &str, index: &IndexDescriptor) -> Vec<u8> {
     key
 }
 
-/// Returns the key of a row from the values of its primary key. With [`SEQUENCES`] and only a tag,
-/// returns the key of that tag's sequence.
+/// Returns the key of a row from the values of its primary key, with positions in place of enums.
+/// With [`SEQUENCES`] and only a tag, returns the key of that tag's sequence.
 ///
 /// # Errors
 /// `Invalid` if the tag is empty or contains `}`, or if the key is too long.
@@ -152,7 +180,21 @@ pub fn primary_key(
 /// # Errors
 /// As for [`primary_key`].
 pub fn row_key(row: &Row<'_>) -> Result<Vec<u8>, TableError> {
-    primary_key(&row.table.name, ROWS, row.table.key.iter().map(|name| row.get(name)))
+    let table = row.table;
+    key_of(&table.name, table.shape(), table.key.iter().map(|name| row.get(name)))
+}
+
+/// Returns the key of the row whose primary key has these values, which conform to their types.
+pub(crate) fn key_of(
+    table: &str,
+    (fields, key): Shape<'_>,
+    values: impl IntoIterator<Item: Borrow<Value>>,
+) -> Result<Vec<u8>, TableError> {
+    let mut writer = KeyWriter::new(prefix(table, ROWS), fields, None);
+    for (name, value) in key.iter().zip(values) {
+        writer.push(name, value.borrow())?;
+    }
+    checked(writer.key)
 }
 
 /// Returns the key of the row with this primary key, or `None` if no row can have it.
@@ -161,25 +203,25 @@ pub fn row_key(row: &Row<'_>) -> Result<Vec<u8>, TableError> {
 /// `Invalid` if the values do not match the fields of the primary key.
 pub fn lookup_key(
     table: &str,
-    (fields, key): (&[Field], &[String]),
+    (fields, key): Shape<'_>,
     mut values: Vec<Value>,
 ) -> Result<Option<Vec<u8>>, TableError> {
     if values.len() != key.len() {
         return Err(Invalid.error(format!("the primary key of {table} is ({})", list(key))));
     }
     let is_possible = conform_all(fields, key.iter(), &mut values)?;
-    Ok(is_possible.then(|| primary_key(table, ROWS, &values).ok()).flatten())
+    Ok(is_possible.then(|| key_of(table, (fields, key), &values).ok()).flatten())
 }
 
 /// Converts the values of a lookup. Returns false if one is too large or too precise for its field.
-fn conform_all<'a>(
+pub(crate) fn conform_all<'a>(
     fields: &[Field],
     names: impl Iterator<Item = &'a String>,
     values: &mut [Value],
 ) -> Result<bool, TableError> {
     for (name, value) in names.zip(values) {
         if let Err(error) = conform(fields, name, value) {
-            return field(fields, name)?.ty.floor(value).map(|_| false).ok_or(error);
+            return field(fields, name)?.ty.element().floor(value).map(|_| false).ok_or(error);
         }
     }
     Ok(true)
@@ -204,27 +246,121 @@ pub fn pointed_key(table: &str, pointer: &[u8]) -> Vec<u8> {
     key
 }
 
-/// Returns the key of a row's entry or group in an index, or `None` if the index does not contain
-/// the row. A global index omits rows whose first field is null, which would all share a shard.
+/// Returns the keys of a row's entries or groups in an index, in order. An index on a list has one
+/// for each distinct element, and any other index has one. A global index omits rows whose first
+/// field is null, which would all share a shard.
 ///
 /// # Errors
-/// `Invalid` if the key is too long.
-pub fn entry_key(row: &Row<'_>, entry: &IndexDescriptor) -> Result<Option<Vec<u8>>, TableError> {
-    let (table, index) = (row.table, &entry.index);
-    let is_null = |name: &String| row.get(name) == Value::Null;
-    if index.global && is_null(&index.fields[0]) {
-        return Ok(None);
+/// `Invalid` if a key or the list is too long.
+pub fn entry_keys(row: &Row<'_>, entry: &IndexDescriptor) -> Result<Vec<Vec<u8>>, TableError> {
+    let Some(list_field) = entry.index.list_field(&row.table.fields) else {
+        return Ok(Vec::from_iter(entry_key(row, entry, |name| row.get(name))?));
+    };
+    let Value::List(elements) = row.get(list_field) else { return Ok(vec![]) };
+    check_list_entries(elements.len())?;
+    let mut keys = Vec::with_capacity(elements.len());
+    for element in &elements {
+        let value =
+            |name: &String| if name == list_field { element.clone() } else { row.get(name) };
+        keys.extend(entry_key(row, entry, value)?);
     }
-    let mut key = index_prefix(&table.name, entry);
-    let names = ordering(&table.key, Some(index));
-    append_all(&mut key, Some(index), names.map(|name| (name, row.get(name))))?;
+    keys.sort_unstable();
+    keys.dedup();
+    Ok(keys)
+}
+
+/// Checks the number of entries that a row has in the indexes on its lists.
+///
+/// # Errors
+/// `Invalid` if it exceeds [`LIST_ENTRIES_MAX`].
+pub fn check_list_entries(entries: usize) -> Result<(), TableError> {
+    if entries > LIST_ENTRIES_MAX {
+        return Err(Invalid.error(format!(
+            "the row's lists need {entries} index entries; the limit is {LIST_ENTRIES_MAX}, so \
+             store longer lists in a table of their own"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the key of the entry whose fields have these values.
+fn entry_key(
+    row: &Row<'_>,
+    entry: &IndexDescriptor,
+    value_of: impl Fn(&String) -> Value,
+) -> Result<Option<Vec<u8>>, TableError> {
+    let table = row.table;
+    let index = &entry.index;
+    let mut writer = KeyWriter::new(index_prefix(&table.name, entry), &table.fields, Some(index));
+    let mut has_null = false;
+    for name in ordering(&table.key, Some(index)) {
+        let value = value_of(name);
+        if value == Value::Null && index.global && writer.is_first {
+            return Ok(None);
+        }
+        has_null |= value == Value::Null;
+        writer.push(name, &value)?;
+    }
+    if index.kind == IndexKind::Index || (index.kind == IndexKind::Unique && has_null) {
+        for name in &table.key[usize::from(index.has_tag())..] {
+            writer.push_element(name, &row.get(name), false);
+        }
+    }
+
+    let mut key = writer.key;
+    if index.table_wide {
+        key.push(TAG_SEPARATOR);
+        append_tag(&mut key, &row.get(&table.key[0]))?;
+    }
     if index.is_aggregate() {
         key.push(Cell::Calls as u8);
-    } else if index.kind == IndexKind::Index || index.fields.iter().any(is_null) {
-        let names = &table.key[usize::from(!index.global)..];
-        names.iter().for_each(|name| append(&mut key, &row.get(name), false));
     }
     checked(key).map(Some).map_err(|error| error.within(format_args!("index {}", index.name)))
+}
+
+/// Returns the part of a cell's key, given without the index's prefix, that all cells of its group
+/// share.
+pub fn group_of<'k>(index: &Index, cell: &'k [u8]) -> &'k [u8] {
+    if index.table_wide {
+        return cell.split(|byte| *byte == TAG_SEPARATOR).next().unwrap_or_default();
+    }
+    &cell[..cell.len().saturating_sub(1)]
+}
+
+/// Decodes the result of [`group_of`] into a value for each field of [`ordering`]. `leading` has
+/// the first values, which must include the tag of a local index.
+///
+/// # Errors
+/// `Corrupt` if the key is malformed, and `Schema` if a value does not fit its field's type.
+pub fn group_values(
+    (fields, key): Shape<'_>,
+    index: &Index,
+    leading: &[Value],
+    group: &[u8],
+) -> Result<Vec<Value>, TableError> {
+    let corrupt = || Corrupt.error(format!("a group of {} is corrupt", index.name));
+    let tag_end = || group.iter().position(|byte| *byte == b'}').ok_or_else(corrupt);
+    let mut values = vec![];
+    let elements = if index.table_wide {
+        BEFORE_TAG.undo(group.get(1..).ok_or_else(corrupt)?)
+    } else if index.global {
+        let (first, rest) = group.split_at(tag_end()?);
+        [&IN_TAG.undo(first.get(2..).ok_or_else(corrupt)?), &rest[1..]].concat()
+    } else {
+        values.push(leading.first().ok_or_else(corrupt)?.clone());
+        group[tag_end()? + 1..].to_vec()
+    };
+
+    let mut rest = &elements[..];
+    for name in ordering(key, Some(index)).skip(values.len()) {
+        let ty = field(fields, name)?.ty.element();
+        let element = take(&mut rest, index.descending.contains(name)).ok_or_else(corrupt)?;
+        let unknown = || {
+            Schema.error(format!("field {name} in a group of {} needs a newer schema", index.name))
+        };
+        values.push(from_key_value(ty, element).ok_or_else(unknown)?);
+    }
+    Ok(values)
 }
 
 /// One of the two keys whose values add up to a group's count and sum. Clients commit
@@ -249,129 +385,94 @@ impl Cell {
     }
 }
 
-/// Returns the fields that a [`Selection`] refers to, for an index or for the primary key.
+/// Returns the fields that a selection refers to, for an index or for the primary key.
 pub fn ordering<'a>(
     key: &'a [String],
     index: Option<&'a Index>,
 ) -> impl Iterator<Item = &'a String> + Clone {
     match index {
-        Some(index) => key[..usize::from(!index.global)].iter().chain(&index.fields[..]),
+        Some(index) => key[..usize::from(index.has_tag())].iter().chain(&index.fields[..]),
         None => key.iter().chain(&key[..0]),
     }
 }
 
-impl Selection {
-    /// Selects by the values of the leading fields.
-    pub fn new(equal: impl IntoIterator<Item = Value>) -> Self {
-        let equal = equal.into_iter().collect();
-        Self { equal, lower: Bound::Unbounded, upper: Bound::Unbounded }
+impl<'a> KeyWriter<'a> {
+    /// Starts a key of the rows or an index after `prefix`.
+    pub(crate) fn new(mut prefix: Vec<u8>, fields: &'a [Field], index: Option<&'a Index>) -> Self {
+        match index {
+            // The `=` keeps a permission on the tag of a row from covering the entry.
+            Some(index) if index.global => prefix.push(GLOBAL),
+            Some(index) if index.table_wide => prefix.push(TABLE_WIDE),
+            _ => {}
+        }
+        Self { key: prefix, fields, index, is_first: true }
     }
 
-    /// Returns the selected keys without the prefix of the rows or the index, or `None` if no row
-    /// can match. The range is within one tag.
+    pub(crate) fn is_descending(&self, name: &str) -> bool {
+        self.index.is_some_and(|index| index.descending.iter().any(|other| other == name))
+    }
+
+    /// Appends the value of the next field.
     ///
     /// # Errors
-    /// `Invalid` if there are too few or too many values, if one has the wrong type, or if the
-    /// bounds are reversed or on an enum.
-    pub fn range(
-        mut self,
-        (fields, key): (&[Field], &[String]),
-        index: Option<&Index>,
-    ) -> Result<Option<Range<Vec<u8>>>, TableError> {
-        let mut names = ordering(key, index);
-        let is_bounded = self.lower != Bound::Unbounded || self.upper != Bound::Unbounded;
-        let used = self.equal.len() + usize::from(is_bounded);
-        if used > names.clone().count() || self.equal.first().is_none_or(|it| *it == Value::Null) {
-            return Err(Invalid.error(format!(
-                "select by a prefix of ({}); the first field needs one value that is not null",
-                list(names)
-            )));
+    /// `Invalid` if it is a row's tag, and is empty or contains `}`.
+    pub(crate) fn push(&mut self, name: &str, value: &Value) -> Result<(), TableError> {
+        let is_descending = self.is_descending(name);
+        let is_first = std::mem::take(&mut self.is_first);
+        if is_first && self.index.is_none_or(Index::has_tag) {
+            return append_tag(&mut self.key, value);
         }
-        let mut base = vec![];
-        let is_valid = conform_all(fields, names.clone(), &mut self.equal)?
-            && append_all(&mut base, index, names.clone().zip(&self.equal)).is_ok();
-        if !is_valid || base.len() > ROW_KEY_BYTES_MAX {
-            return Ok(None);
-        }
-        let Some(name) = names.nth(self.equal.len()).filter(|_| is_bounded) else {
-            return Ok(Some(base.clone()..[&base[..], &[ESCAPE]].concat()));
-        };
-        let bounds = [&mut self.lower, &mut self.upper];
-        Self::check_bounds(bounds, field(fields, name)?.ty.required())
-            .map_err(|it| it.within(name))?;
-        let is_descending = index.is_some_and(|index| index.descending.contains(name));
-        let edge = |bound: Bound<Value>, is_end: bool| {
-            let mut key = base.clone();
-            let is_after = matches!(bound, Bound::Included(_)) == is_end;
-            let (Bound::Included(value) | Bound::Excluded(value)) = bound else {
-                key.push(if is_end { ESCAPE } else { tuple::NULL + 1 });
-                return key;
-            };
-            append(&mut key, &value, is_descending);
-            key.extend(is_after.then_some(ESCAPE));
-            // No stored key is long enough for further bytes to affect a comparison.
-            key.truncate(ROW_KEY_BYTES_MAX);
-            key
-        };
-        let (start, end) =
-            if is_descending { (self.upper, self.lower) } else { (self.lower, self.upper) };
-        Ok(Some(edge(start, false)..edge(end, true)).filter(|range| !range.is_empty()))
-    }
-
-    fn check_bounds(bounds: [&mut Bound<Value>; 2], ty: &Type) -> Result<(), TableError> {
-        if matches!(ty, Type::Enum(_)) {
-            return Err(
-                Invalid.error("an enum has no ranges; select each variant, or use a number")
-            );
-        }
-        let mut keys = vec![];
-        for (bound, at_floor) in bounds.into_iter().zip([Bound::Excluded, Bound::Included]) {
-            if let Bound::Included(value) | Bound::Excluded(value) = bound
-                && let Err(error) = ty.conform(value)
-            {
-                *bound = at_floor(ty.floor(value).ok_or(error)?);
-            }
-            if let Bound::Included(value) | Bound::Excluded(value) = bound {
-                let mut key = vec![];
-                append(&mut key, value, false);
-                keys.push(key);
-            }
-        }
-        if !keys.is_sorted() {
-            return Err(Invalid.error("the lower bound is greater than the upper bound"));
+        if is_first && self.index.is_some_and(|index| index.global) {
+            self.key.push(b'{');
+            IN_TAG.append(&mut self.key, &key_value(self.fields, name, value), is_descending);
+            self.key.push(b'}');
+        } else {
+            self.push_element(name, value, is_descending);
         }
         Ok(())
     }
 
-    /// Returns the position in a [`cursor`], for [`resume`].
-    ///
-    /// # Errors
-    /// `Invalid` unless the cursor belongs to the keys under `prefix`, and to a row with this
-    /// selection's leading values.
-    pub fn position<'c>(
-        &self,
-        shape: (&[Field], &[String]),
-        index: Option<&Index>,
-        prefix: &[u8],
-        cursor: &'c [u8],
-    ) -> Result<&'c [u8], TableError> {
-        let mut position = cursor.strip_suffix(&checksum(prefix).to_be_bytes());
-        if !self.equal.is_empty() {
-            let range = Selection::new(self.equal.clone()).range(shape, index)?.unwrap_or_default();
-            position = position.filter(|it| (&range.start[..]..&range.end[..]).contains(it));
+    fn push_element(&mut self, name: &str, value: &Value, is_descending: bool) {
+        let value = key_value(self.fields, name, value);
+        if self.index.is_some_and(|index| index.table_wide) {
+            BEFORE_TAG.append(&mut self.key, &value, is_descending);
+        } else {
+            append(&mut self.key, &value, is_descending);
         }
-        position.ok_or_else(|| {
-            Invalid.error(
-                "the cursor belongs to another selection, or its index has been rebuilt; start \
-                 again without it",
-            )
-        })
+    }
+}
+
+impl Escaping {
+    fn append(self, key: &mut Vec<u8>, value: &Value, is_descending: bool) {
+        let mut element = Vec::with_capacity(32);
+        append(&mut element, value, is_descending);
+        for byte in element {
+            if (self.first..=self.last).contains(&byte) {
+                key.extend([self.first, b'0' + (byte - self.first)]);
+            } else {
+                key.push(byte);
+            }
+        }
+    }
+
+    fn undo(self, mut escaped: &[u8]) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(escaped.len());
+        while let Some(&byte) = escaped.split_off_first() {
+            if byte == self.first
+                && let Some(digit) = escaped.split_off_first()
+            {
+                bytes.push(byte.wrapping_add(digit.wrapping_sub(b'0')));
+            } else {
+                bytes.push(byte);
+            }
+        }
+        bytes
     }
 }
 
 impl Descriptor {
     /// Returns the fields and the primary key, which lookups and selections refer to.
-    pub fn shape(&self) -> (&[Field], &[String]) {
+    pub fn shape(&self) -> Shape<'_> {
         (&self.fields, &self.key)
     }
 }
@@ -399,25 +500,48 @@ pub fn resume(range: &mut Range<Vec<u8>>, cursor: &[u8], reverse: bool) {
 }
 
 pub(crate) fn conform(fields: &[Field], name: &str, value: &mut Value) -> Result<(), TableError> {
-    field(fields, name)?.ty.conform(value).map_err(|error| error.within(name))
+    field(fields, name)?.ty.element().conform(value).map_err(|error| error.within(name))
 }
 
-/// Appends values in the order of [`ordering`]. The first becomes the tag.
-fn append_all<'a>(
-    key: &mut Vec<u8>,
-    index: Option<&Index>,
-    mut values: impl Iterator<Item = (&'a String, impl Borrow<Value>)>,
-) -> Result<(), TableError> {
-    let is_descending = |name| index.is_some_and(|index| index.descending.contains(name));
-    match values.next() {
-        Some((name, value)) if index.is_some_and(|it| it.global) => {
-            append_global_tag(key, value.borrow(), is_descending(name))
-        }
-        Some((_, value)) => append_tag(key, value.borrow())?,
-        None => {}
+/// Returns the value that represents a field's value in a key.
+pub(crate) fn key_value<'v>(fields: &[Field], name: &str, value: &'v Value) -> Cow<'v, Value> {
+    if let Value::Text(_) = value
+        && let Ok(field) = field(fields, name)
+    {
+        return field.ty.key_value(value);
     }
-    values.for_each(|(name, value)| append(key, value.borrow(), is_descending(name)));
-    Ok(())
+    Cow::Borrowed(value)
+}
+
+/// The inverse of [`key_value`] and [`append`], for an element that has been read from a key.
+fn from_key_value(ty: &Type, element: Value) -> Option<Value> {
+    let mut value = match (ty.required(), element) {
+        (Type::Enum(cases), Value::Integer(position)) => {
+            cases.name(position.try_into().ok()?)?.as_str().into()
+        }
+        (&Type::Decimal(Some((_, scale))), Value::Integer(mantissa)) => {
+            Decimal::try_from_i128_with_scale(mantissa, scale.into()).ok()?.into()
+        }
+        (Type::Date, Value::Integer(days)) => {
+            Date::from_num_days_from_ce_opt(days.try_into().ok()?)?.into()
+        }
+        (_, element) => element,
+    };
+    ty.conform(&mut value).ok().map(|()| value)
+}
+
+/// Takes one element off a key.
+fn take(key: &mut &[u8], is_descending: bool) -> Option<Value> {
+    Some(match *key.split_off_first()? {
+        tuple::NULL => Value::Null,
+        tuple::FALSE => false.into(),
+        tuple::TRUE => true.into(),
+        tuple::BYTES => Value::Bytes(tuple::take_string(key)?),
+        tuple::TEXT => String::from_utf8(tuple::take_string(key)?).ok()?.into(),
+        tuple::DOUBLE => tuple::take_float(key, is_descending)?.into(),
+        tuple::UUID => Value::Bytes(key.split_off(..16)?.into()),
+        code => (tuple::take_integer(code, key)? * if is_descending { -1 } else { 1 }).into(),
+    })
 }
 
 /// Appends a row's tag as text, so that the key `{TAG}` routes a call to the row.
@@ -445,30 +569,15 @@ fn append_tag(key: &mut Vec<u8>, tag: &Value) -> Result<(), TableError> {
     Ok(())
 }
 
-/// Appends any value as a tag. An escape that preserves the order keeps it from closing the braces.
-/// The `=` keeps a permission on the tag of a row from covering the entry.
-fn append_global_tag(key: &mut Vec<u8>, value: &Value, is_descending: bool) {
-    let mut element = vec![];
-    append(&mut element, value, is_descending);
-    key.extend(b"={");
-    for byte in element {
-        match byte {
-            b'|' => key.extend(b"|0"),
-            b'}' => key.extend(b"|1"),
-            _ => key.push(byte),
-        }
-    }
-    key.push(b'}');
-}
-
-fn append(key: &mut Vec<u8>, value: &Value, is_descending: bool) {
+pub(crate) fn append(key: &mut Vec<u8>, value: &Value, is_descending: bool) {
     match value {
         Value::Bool(value) => key.push(if *value { tuple::TRUE } else { tuple::FALSE }),
         Value::Integer(it) => {
-            tuple::append_integer(key, (*it < 0) != is_descending, it.unsigned_abs() as u64);
+            tuple::append_long_integer(key, (*it < 0) != is_descending, it.unsigned_abs());
         }
         // A key's type fixes the scale.
         Value::Decimal(it) => append(key, &it.mantissa().into(), is_descending),
+        Value::Date(it) => append(key, &it.num_days_from_ce().into(), is_descending),
         Value::Timestamp(it) => append(key, &it.timestamp_micros().into(), is_descending),
         Value::Uuid(id) => key.extend([tuple::UUID].iter().chain(id.as_bytes())),
         Value::Float(number) => tuple::append_float(key, *number, is_descending),

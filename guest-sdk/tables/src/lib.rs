@@ -9,17 +9,19 @@
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `limits`, `error`: bounds and errors
-//! - `scalar`: decimals, timestamps and UUIDs
+//! - `scalar`: decimals, dates, timestamps and UUIDs
 //! - `cbor`, `tuple`: the encodings of values and keys
 //! - `value`, `types`, `schema`: dynamic values, their types, and table declarations
 //! - `codec`: the stored encoding of typed values, and the messages to functions
 //! - `component`: the schemas in a WebAssembly component
 //! - `descriptor`: a table's registered schema and the state of its schema change
 //! - `row`, `layout`: stored rows, and the keys of rows and index entries
+//! - `select`: selections, their key ranges and their cursors
 //! - `evolve`: schema changes
 //! - `store`, `write`: the storage interface, and writes that maintain indexes
 //! - `shadow`: the copies of rows that a schema change builds
 //! - `scans`: the state that keeps a function's iterators stable
+//! - `merge`: reading several ranges in one order
 //! - `replicated`: a function's access to its shard's copy of a replicated table
 //! - `guest`: the operations of `aspen:function/tables`
 
@@ -45,6 +47,8 @@ pub mod row;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod layout;
 #[cfg(not(target_arch = "wasm32"))]
+pub mod select;
+#[cfg(not(target_arch = "wasm32"))]
 pub mod evolve;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod store;
@@ -55,9 +59,11 @@ pub mod shadow;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod scans;
 #[cfg(not(target_arch = "wasm32"))]
+mod merge;
+#[cfg(not(target_arch = "wasm32"))]
 mod replicated;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod guest;
 
-pub use error::{TableError, TableErrorKind};
+pub use error::{Constraint, TableError, TableErrorKind};
 pub use {chrono, rust_decimal, uuid};

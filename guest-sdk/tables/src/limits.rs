@@ -38,8 +38,18 @@ pub const PAGE_ROWS_MAX: usize = 1000;
 /// The size at which a function's page of rows ends, so that it fits in the function's memory.
 pub const PAGE_ROWS_BYTES: usize = 256 << 10;
 
-/// Maximum precision of a decimal field, so that its digits fit in a 64-bit key.
-pub const DECIMAL_DIGITS_MAX: u8 = 18;
+/// Maximum precision of a decimal field, so that its digits fit in the 96 bits of a `Decimal`.
+pub const DECIMAL_DIGITS_MAX: u8 = 28;
 
 /// Maximum number of earlier versions whose fields a descriptor keeps, for watches that lag.
 pub const FORMER_VERSIONS_MAX: usize = 8;
+
+/// Maximum number of combinations of values in a selection with `any_of`. Each takes a search.
+pub const ANY_OF_VALUES_MAX: usize = 1000;
+
+/// Maximum number of groups of a count or sum that one operation returns.
+pub const GROUPS_MAX: usize = 10_000;
+
+/// Maximum number of entries that a row has in the indexes on its lists. A schema change or a
+/// repair replaces all entries of a row in one client transaction.
+pub const LIST_ENTRIES_MAX: usize = 200;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::descriptor::Descriptor;
 use crate::layout::{self, Cell};
-use crate::store::{CallStore, Page, Store};
+use crate::store::{CallStore, Counted, Page, Store};
 
 /// Translates between the original keys of a table and those of one copy.
 pub(crate) struct LocalCopy<'a, S> {
@@ -24,6 +24,15 @@ impl<'a, S: CallStore> LocalCopy<'a, S> {
         let tag = store.copy_tag();
         let original = layout::prefix(table, "");
         Self { store, tag, original, copy: layout::copy_prefix(table, tag) }
+    }
+
+    fn copy_range(&self, range: &Range<Vec<u8>>) -> Range<Vec<u8>> {
+        let bound = |key: &[u8]| [&self.copy, &key[self.original.len()..]].concat();
+        bound(&range.start)..bound(&range.end)
+    }
+
+    fn original_key(&self, copy: &[u8]) -> Vec<u8> {
+        [&self.original, &copy[self.copy.len()..]].concat()
     }
 }
 
@@ -68,14 +77,22 @@ impl<S: CallStore> CallStore for LocalCopy<'_, S> {
         reverse: bool,
         limit: usize,
     ) -> Result<Page, S::Error> {
-        let bound = |key: &[u8]| [&self.copy, &key[self.original.len()..]].concat();
-        let range = bound(&range.start)..bound(&range.end);
-        let copies = self.store.scan(&range, reverse, limit)?;
+        let copies = self.store.scan(&self.copy_range(range), reverse, limit)?;
         let mut page = Page::default();
         page.more = copies.more;
         for (key, value) in copies.items() {
-            page.push(&[&key[..self.original.len()], &key[self.copy.len()..]].concat(), value);
+            page.push(&self.original_key(key), value);
         }
         Ok(page)
+    }
+
+    fn count(
+        &mut self,
+        range: &Range<Vec<u8>>,
+        reverse: bool,
+        limit: usize,
+    ) -> Result<Counted, S::Error> {
+        let Counted { keys, last } = self.store.count(&self.copy_range(range), reverse, limit)?;
+        Ok(Counted { keys, last: last.map(|copy| self.original_key(&copy)) })
     }
 }

@@ -70,16 +70,17 @@ impl Values {
     ///
     /// # Errors
     /// `Invalid` unless it is an array with a value of the right type for each field.
-    pub fn take(
-        fields: &[Field],
+    pub fn take<'f>(
+        fields: impl IntoIterator<Item = &'f Field, IntoIter: ExactSizeIterator>,
         encoding: Encoding,
         input: &mut &[u8],
     ) -> Result<Values, TableError> {
+        let fields = fields.into_iter();
         if Token::read(input).ok() != Some(Token::Array(fields.len())) {
             return Err(Invalid.error(format!("expected a row of {} values", fields.len())));
         }
         let mut values = Values::missing(fields.len());
-        for (at, field) in fields.iter().enumerate() {
+        for (at, field) in fields.enumerate() {
             let value = match encoding {
                 Encoding::Cbor => field.ty.take(input),
                 // In a dynamic language, an array in place of a record is a mistake.
@@ -191,6 +192,26 @@ impl<'a> Row<'a> {
         Ok(Self { table, values: Values { spans, work: 0, ..given }.with_defaults(&table.fields)? })
     }
 
+    /// Returns a copy of the row with new values for some of the fields that a function declares.
+    ///
+    /// # Errors
+    /// `Invalid` if a field is unknown, or has a narrower type.
+    pub(crate) fn patched(&self, fields: &[&Field], given: &Values) -> Result<Self, TableError> {
+        let mut values = Values { work: 0, ..self.values.clone() };
+        for (from, field) in fields.iter().enumerate() {
+            let at = field.position_in(&self.table.fields);
+            let at = at.map_or_else(|| position(&self.table.fields, &field.name), Ok)?;
+            let ty = &self.table.fields[at].ty;
+            if ty.skip(&mut given.encoded(from)).is_none() {
+                return Err(given.decode(from, field).mismatch(ty).within(&field.name));
+            }
+            let start = values.bytes.len();
+            values.bytes.extend_from_slice(given.encoded(from));
+            values.spans[at] = start..values.bytes.len();
+        }
+        Ok(Self { table: self.table, values })
+    }
+
     /// Decodes a stored row.
     ///
     /// # Errors
@@ -251,6 +272,22 @@ impl<'a> Row<'a> {
     /// must exist.
     pub fn encoded(&self, at: usize) -> &[u8] {
         self.values.encoded(at)
+    }
+
+    /// Returns the number of entries that the row has in the indexes on its lists, at most.
+    pub fn list_entries(&self) -> usize {
+        let fields = &self.table.fields;
+        let mut entries = 0;
+        for (at, field) in fields.iter().enumerate() {
+            if matches!(field.ty.required(), Type::List(_))
+                && let Ok(Token::Array(length)) = Token::read(&mut self.values.encoded(at))
+            {
+                let indexes = self.table.indexes.iter();
+                entries +=
+                    length * indexes.filter(|it| it.index.fields.contains(&field.name)).count();
+            }
+        }
+        entries
     }
 
     /// Returns true if a field has the same value in another row of the table.

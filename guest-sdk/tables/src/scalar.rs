@@ -1,15 +1,18 @@
-//! Decimals, timestamps and UUIDs: their ranges and their text.
+//! Decimals, dates, timestamps and UUIDs: their ranges and their text.
 //!
 //! Guarantees that no conversion rounds. The libraries' own parsers drop excess digits.
 
 use std::ops::RangeInclusive;
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, Datelike, NaiveDate, SecondsFormat, Utc};
 pub use rust_decimal::Decimal;
 pub use uuid::Uuid;
 
 use crate::error::TableError;
 use crate::error::TableErrorKind::Invalid;
+
+/// A calendar day without a time zone. Aspen stores the years 1 to 9999.
+pub type Date = NaiveDate;
 
 /// A point in time. Aspen stores whole microseconds, in the years 1 to 9999.
 pub type Timestamp = DateTime<Utc>;
@@ -100,6 +103,30 @@ pub fn format_timestamp(time: Timestamp) -> String {
     time.to_rfc3339_opts(SecondsFormat::AutoSi, true)
 }
 
+/// Parses a date in the format `2030-01-31`, which is also how it is displayed and stored.
+///
+/// # Errors
+/// `Invalid` for any other format, and unless the day exists in the years 1 to 9999.
+pub fn parse_date(text: &str) -> Result<Date, TableError> {
+    date_of(text).ok_or_else(|| expected("a date such as 2030-01-31, in the years 1 to 9999", text))
+}
+
+/// Like [`parse_date`], without an error message.
+pub fn date_of(text: &str) -> Option<Date> {
+    let [a, b, c, d, b'-', e, f, b'-', g, h] = *text.as_bytes() else { return None };
+    let year = digits(&[a, b, c, d]).filter(|year| *year > 0)?;
+    Date::from_ymd_opt(year as i32, digits(&[e, f])?, digits(&[g, h])?)
+}
+
+/// Returns true if a date is in the years 1 to 9999.
+pub fn is_valid_date(date: Date) -> bool {
+    (1..=9999).contains(&date.year())
+}
+
+fn digits(text: &[u8]) -> Option<u32> {
+    text.iter().try_fold(0, |number, byte| Some(10 * number + char::from(*byte).to_digit(10)?))
+}
+
 /// Parses a UUID in any case, with or without hyphens.
 ///
 /// # Errors
@@ -124,6 +151,17 @@ mod tests {
         let long = format!("0.{}", "3".repeat(29));
         for text in ["", ".", ".-5", "1_0", "NaN", "1e29", "1e-29", "1e127", "1 ", &long] {
             assert!(parse_decimal(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn date_has_one_format() {
+        for text in ["0001-01-01", "2028-02-29", "9999-12-31"] {
+            assert_eq!(parse_date(text).unwrap().to_string(), text);
+        }
+        for text in ["0000-12-31", "2030-02-29", "2030-1-31", "+030-01-31", "2030-01-31T00:00:00Z"]
+        {
+            assert!(parse_date(text).is_err(), "{text}");
         }
     }
 

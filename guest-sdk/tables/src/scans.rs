@@ -10,13 +10,14 @@ use std::ops::Range;
 use crate::error::TableError;
 use crate::layout::{self, ROWS};
 use crate::row::Row;
+use crate::write::entries_of;
 
 /// The iterators of one call. Time is measured in logged writes.
 #[derive(Clone, Debug, Default)]
 pub struct Scans {
     now: usize,
     /// The start time of each iterator, by the number that the function gave it.
-    started: BTreeMap<i128, usize>,
+    started: BTreeMap<usize, usize>,
     /// The prefixes of the rows and indexes that have an iterator.
     prefixes: BTreeSet<Vec<u8>>,
     /// The changes to each key, oldest first.
@@ -33,7 +34,7 @@ pub(crate) struct Undo {
 
 impl Scans {
     /// Starts an iterator unless it is known. Returns its start time if keys have changed since.
-    pub(crate) fn start(&mut self, iterator: i128, prefix: &[u8]) -> Option<usize> {
+    pub(crate) fn start(&mut self, iterator: usize, prefix: &[u8]) -> Option<usize> {
         self.prefixes.insert(prefix.into());
         Some(*self.started.entry(iterator).or_insert(self.now)).filter(|time| *time < self.now)
     }
@@ -48,13 +49,12 @@ impl Scans {
         let table = after.map(|row| row.table).or(before.map(|row| row.table));
         let Some(table) = table.filter(|_| !self.prefixes.is_empty()) else { return Ok(()) };
         if self.prefixes.contains(&layout::prefix(&table.name, ROWS)) {
-            self.log(key, before.map(|_| key.into()), after.map(|_| key.into()));
+            let keys = |row: Option<&Row<'_>>| Vec::from_iter(row.map(|_| key.to_vec()));
+            self.log(key, &keys(before), &keys(after));
         }
         for index in &table.indexes {
             if self.prefixes.contains(&layout::index_prefix(&table.name, index)) {
-                let entry =
-                    |row: Option<&Row<'_>>| row.map_or(Ok(None), |it| layout::entry_key(it, index));
-                self.log(key, entry(before)?, entry(after)?);
+                self.log(key, &entries_of(before, index)?, &entries_of(after, index)?);
             }
         }
         Ok(())
@@ -72,13 +72,15 @@ impl Scans {
         })
     }
 
-    fn log(&mut self, row: &[u8], removed: Option<Vec<u8>>, added: Option<Vec<u8>>) {
-        if removed == added {
+    /// Logs the difference between a row's sorted keys before and after a write.
+    fn log(&mut self, row: &[u8], before: &[Vec<u8>], after: &[Vec<u8>]) {
+        if before == after {
             return;
         }
-        for (key, row) in [(removed, Some(row.into())), (added, None)] {
-            if let Some(key) = key {
-                self.undo.entry(key).or_default().push(Undo { time: self.now, row });
+        for (keys, others, row) in [(before, after, Some(row)), (after, before, None)] {
+            for key in keys.iter().filter(|key| others.binary_search(key).is_err()) {
+                let undo = Undo { time: self.now, row: row.map(Vec::from) };
+                self.undo.entry(key.clone()).or_default().push(undo);
             }
         }
         self.now += 1;

@@ -93,6 +93,7 @@ pub struct Field {
 pub struct Index {
     pub name: String,
     pub kind: IndexKind,
+    /// One of the fields may be a list. A row then has an entry for each distinct element.
     pub fields: Vec<String>,
     /// The subset of `fields` that sorts in descending order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -100,6 +101,10 @@ pub struct Index {
     /// True if entries are partitioned by the first field instead of by the row's tag.
     #[serde(default)]
     pub global: bool,
+    /// True if entries are ordered across all tags. They stay on the shards of their rows, so a
+    /// write needs one shard, and a read merges the entries of all shards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub table_wide: bool,
 }
 
 /// The contents of an index.
@@ -152,10 +157,11 @@ impl Schema {
         check_names("indexes", self.indexes.iter().map(|index| &index.name), INDEXES_MAX)?;
         self.indexes.iter().try_for_each(|index| index.validate(&self.fields))?;
         // Such a unique index would look like a constraint on the table, but never reject a row.
-        for Index { name, global, .. } in &self.indexes {
+        for index in &self.indexes {
             require!(
-                *global || !self.replicated || self.key.len() > 1,
-                "index {name} would cover each {} separately; declare it `global`",
+                !index.has_tag() || !self.replicated || self.key.len() > 1,
+                "index {} would cover each {} separately; declare it `global`",
+                index.name,
                 self.key[0]
             );
         }
@@ -216,6 +222,17 @@ impl Index {
         matches!(self.kind, IndexKind::Count | IndexKind::Sum(_))
     }
 
+    /// Returns true if a selection starts with the tag of the rows.
+    pub fn has_tag(&self) -> bool {
+        !self.global && !self.table_wide
+    }
+
+    /// Returns the field that is a list, if there is one.
+    pub fn list_field(&self, fields: &[Field]) -> Option<&String> {
+        let is_list = |field: &Field| matches!(field.ty.required(), Type::List(_));
+        self.fields.iter().find(|name| field(fields, name).is_ok_and(is_list))
+    }
+
     pub(crate) fn summed(&self) -> Option<&String> {
         if let IndexKind::Sum(field) = &self.kind { Some(field) } else { None }
     }
@@ -230,16 +247,29 @@ impl Index {
         check_names("descending fields", self.descending.iter(), KEY_FIELDS_MAX)?;
         let may_be_empty = self.is_aggregate() && !self.global;
         require!(may_be_empty || !self.fields.is_empty(), "at least one field is required");
+        require!(!self.global || !self.table_wide, "an index is either global or table-wide");
+        require!(
+            self.kind != IndexKind::Unique || !self.table_wide,
+            "values that are unique in the whole table need a global index"
+        );
+        let list_field = self.list_field(fields);
         for name in &self.fields {
             let ty = &field(fields, name)?.ty;
-            require!(ty.required().is_scalar(), "{name} has type {ty}, which cannot be indexed");
-            check_scale(name, ty)?;
+            let is_list = ty.element() != ty;
+            let value = if is_list { ty.element() } else { ty.required() };
+            require!(value.is_scalar(), "{name} has type {ty}, which cannot be indexed");
+            require!(!is_list || Some(name) == list_field, "only one of the fields can be a list");
+            require!(
+                !is_list || self.kind != IndexKind::Unique,
+                "the elements of {name} cannot be unique; store them in a table of their own"
+            );
+            check_scale(name, value)?;
         }
         for name in &self.descending {
-            let is_number = field(fields, name)?.ty.required().is_number();
+            let can_descend = field(fields, name)?.ty.element().required().can_descend();
             require!(
-                is_number && self.fields.contains(name),
-                "only numbers and timestamps can be descending"
+                can_descend && self.fields.contains(name),
+                "only numbers, dates, timestamps and enums can be descending"
             );
         }
         if let Some(name) = self.summed() {
@@ -352,7 +382,86 @@ impl Display for Index {
         };
         let order = |name| if self.descending.contains(name) { " desc" } else { "" };
         let fields = list(self.fields.iter().map(|name| format!("{name}{}", order(name))));
-        write!(f, "{}{kind} {} ({fields})", if self.global { "global " } else { "" }, self.name)?;
+        let scope = match (self.global, self.table_wide) {
+            (true, _) => "global ",
+            (_, true) => "table-wide ",
+            _ => "",
+        };
+        write!(f, "{scope}{kind} {} ({fields})", self.name)?;
         self.summed().map_or(Ok(()), |field| write!(f, " of {field}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Parses a table with one index.
+    fn parse(mut index: Json) -> Result<Schema, TableError> {
+        index["name"] = "tested".into();
+        let schema = json!({
+            "name": "post", "version": 1, "key": ["id"], "indexes": [index],
+            "fields": [
+                {"name": "id", "type": "u32"},
+                {"name": "day", "type": "date"},
+                {"name": "level", "type": {"enum": ["low", "high"]}},
+                {"name": "amount", "type": {"decimal": [28, 2]}},
+                {"name": "labels", "type": {"list": "string"}},
+                {"name": "scores", "type": {"option": {"list": "u8"}}},
+                {"name": "rates", "type": {"list": {"decimal": null}}},
+                {"name": "grid", "type": {"list": {"list": "u8"}}},
+                {"name": "gaps", "type": {"list": {"option": "u8"}}},
+            ],
+        });
+        Schema::parse(schema.to_string().as_bytes())
+    }
+
+    #[track_caller]
+    fn assert_invalid(index: Json, reason: &str) {
+        let error = parse(index).unwrap_err();
+        assert_eq!(error.kind(), Invalid);
+        assert!(error.to_string().contains(reason), "{error}");
+    }
+
+    #[test]
+    fn table_wide_index_is_neither_global_nor_unique() {
+        parse(json!({"kind": "index", "fields": ["day"], "table_wide": true})).unwrap();
+        let global = json!({"kind": "index", "fields": ["day"], "table_wide": true, "global": true});
+        assert_invalid(global, "either global or table-wide");
+        let unique = json!({"kind": "unique", "fields": ["day"], "table_wide": true});
+        assert_invalid(unique, "need a global index");
+    }
+
+    #[test]
+    fn table_wide_count_or_sum_needs_no_fields() {
+        for kind in [json!("count"), json!({"sum": "amount"})] {
+            parse(json!({"kind": kind, "fields": [], "table_wide": true})).unwrap();
+            assert_invalid(json!({"kind": kind, "fields": [], "global": true}), "at least one");
+        }
+        assert_invalid(json!({"kind": "index", "fields": [], "table_wide": true}), "at least one");
+    }
+
+    #[test]
+    fn index_has_at_most_one_list_of_scalars() {
+        for list in ["labels", "scores"] {
+            let schema = parse(json!({"kind": "count", "fields": ["day", list]})).unwrap();
+            assert_eq!(schema.indexes[0].list_field(&schema.fields).unwrap(), list);
+        }
+        assert_invalid(json!({"kind": "index", "fields": ["labels", "scores"]}), "only one of");
+        assert_invalid(json!({"kind": "unique", "fields": ["labels"]}), "cannot be unique");
+        assert_invalid(json!({"kind": "index", "fields": ["grid"]}), "cannot be indexed");
+        assert_invalid(json!({"kind": "index", "fields": ["gaps"]}), "cannot be indexed");
+        assert_invalid(json!({"kind": "index", "fields": ["rates"]}), "precision and scale");
+        assert_invalid(json!({"kind": {"sum": "scores"}, "fields": []}), "no exact sum");
+    }
+
+    #[test]
+    fn dates_enums_and_lists_of_numbers_can_descend() {
+        let fields = ["day", "level", "amount", "scores"];
+        parse(json!({"kind": "index", "fields": fields, "descending": fields})).unwrap();
+        let labels = json!({"kind": "index", "fields": ["labels"], "descending": ["labels"]});
+        assert_invalid(labels, "can be descending");
     }
 }

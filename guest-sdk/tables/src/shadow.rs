@@ -52,7 +52,7 @@ pub fn copy<S: Store>(
 fn claim_unique_values<S: Store>(store: &mut S, key: &[u8], row: &Row<'_>) -> Result<(), S::Error> {
     let target = row.table;
     for index in target.new_indexes().filter(|it| it.index.kind == IndexKind::Unique) {
-        let Some(entry) = layout::entry_key(row, index)? else { continue };
+        let Some(entry) = layout::entry_keys(row, index)?.pop() else { continue };
         let other = store.get(&entry)?.map(|pointer| layout::pointed_key(&target.name, &pointer));
         let Some(other) = other.filter(|other| other != key) else { continue };
         let marker = sibling(&target.name, MARKERS, &other);

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use crate::descriptor::Descriptor;
 use crate::error::TableError;
-use crate::layout::Cell;
+use crate::layout::{Cell, resume};
+use crate::limits::PAGE_ROWS_MAX;
 
 /// A transaction that sees its own writes.
 pub trait Store {
@@ -27,8 +28,8 @@ pub trait Store {
         Ok(())
     }
 
-    /// Announces an access to a global index or a write to a replicated table, which need a
-    /// cross-shard transaction.
+    /// Announces an access to a global index, a read of a table-wide index, or a write to a
+    /// replicated table, which need a cross-shard transaction.
     fn use_global_index(&mut self) -> Result<(), Self::Error> {
         Ok(())
     }
@@ -39,6 +40,34 @@ pub trait CallStore: Store {
     /// Returns the table's descriptor on the shard of `key`, after [`Descriptor::admit`] has
     /// accepted the function's declaration.
     fn descriptor(&mut self, key: &[u8]) -> Result<Arc<Descriptor>, Self::Error>;
+
+    /// Like [`Self::descriptor`], for every shard.
+    fn all_descriptors(&mut self) -> Result<Vec<Arc<Descriptor>>, Self::Error> {
+        Ok(vec![self.descriptor(&[])?])
+    }
+
+    /// Returns true if reads may go to other nodes, so that hints are useful. Neither a result nor
+    /// a charge may depend on this.
+    fn is_distributed(&self) -> bool {
+        false
+    }
+
+    /// Hints that the descriptors on the shards of these keys are about to be read.
+    fn prefetch_descriptors<'a>(
+        &mut self,
+        _keys: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
+    /// Hints that the first keys of these ranges are about to be scanned.
+    fn prefetch_ranges(
+        &mut self,
+        _ranges: impl Iterator<Item = Range<Vec<u8>>>,
+        _reverse: bool,
+    ) -> Result<(), Self::Error> {
+        Ok(())
+    }
 
     /// Returns the four-digit tag of the copies of replicated tables on the call's shard.
     fn copy_tag(&self) -> &'static str {
@@ -57,6 +86,37 @@ pub trait CallStore: Store {
         reverse: bool,
         limit: usize,
     ) -> Result<Page, Self::Error>;
+
+    /// Counts the keys of a range up to a positive `limit`.
+    fn count(
+        &mut self,
+        range: &Range<Vec<u8>>,
+        reverse: bool,
+        limit: usize,
+    ) -> Result<Counted, Self::Error> {
+        let mut rest = range.clone();
+        let mut keys = 0;
+        while !rest.is_empty() {
+            let page = self.scan(&rest, reverse, PAGE_ROWS_MAX.min(limit - keys))?;
+            keys += page.len();
+            match page.items().next_back() {
+                Some((last, _)) if keys == limit => {
+                    return Ok(Counted { keys, last: Some(last.into()) });
+                }
+                Some((last, _)) if page.more => resume(&mut rest, last, reverse),
+                _ => break,
+            }
+        }
+        Ok(Counted { keys, last: None })
+    }
+}
+
+/// The result of [`CallStore::count`].
+#[derive(Debug, Default)]
+pub struct Counted {
+    pub keys: usize,
+    /// The last key that was counted, if the limit was reached.
+    pub last: Option<Vec<u8>>,
 }
 
 /// A key and its value.
@@ -92,6 +152,24 @@ impl Page {
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(value);
         self.offsets.push([start, start + key.len(), self.bytes.len()]);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.offsets.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.offsets.is_empty()
+    }
+
+    /// Returns the total size of the keys and values, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(crate) fn get(&self, at: usize) -> Option<Item<'_>> {
+        let &[key, value, end] = self.offsets.get(at)?;
+        Some((&self.bytes[key..value], &self.bytes[value..end]))
     }
 
     pub(crate) fn items(&self) -> impl DoubleEndedIterator<Item = Item<'_>> + ExactSizeIterator {

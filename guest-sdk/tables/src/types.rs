@@ -4,6 +4,7 @@
 //! as a float, and `2.0` in an integer field as an integer. Map entries are sorted, so equal values
 //! have equal bytes in every language.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::ops::RangeInclusive;
@@ -19,8 +20,8 @@ use crate::scalar::{self, Decimal, Uuid};
 use crate::value::Value;
 
 /// The type of a field. The names are those of WIT. In a schema, a type is written as `"u64"` or
-/// `{"option": "string"}`. Cases and record fields are identified by name, so their order does not
-/// matter.
+/// `{"option": "string"}`. Cases and record fields are identified by name. Their order matters
+/// only in an enum, whose cases sort as they are declared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Type {
@@ -40,6 +41,8 @@ pub enum Type {
     /// An exact number with a precision and a scale, as in SQL: `{"decimal": [12, 2]}`. Without
     /// them, each value keeps its own scale, and the field cannot be indexed or summed.
     Decimal(Option<(u8, u8)>),
+    /// A calendar day.
+    Date,
     /// Microseconds since 1970 in UTC.
     Timestamp,
     Uuid,
@@ -49,15 +52,72 @@ pub enum Type {
     Map(Box<Type>),
     Tuple(Vec<Type>),
     Record(BTreeMap<String, Type>),
-    Enum(BTreeSet<String>),
+    Enum(Cases),
     /// A set of these names. A value is a sorted list.
     Flags(BTreeSet<String>),
     /// Cases, each with an optional payload.
     Variant(BTreeMap<String, Option<Type>>),
 }
 
+/// The names of an enum's cases, in their declared order. A repeated name is ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<String>", into = "Vec<String>")]
+pub struct Cases {
+    names: Vec<String>,
+    positions: BTreeMap<String, usize>,
+}
+
 /// The largest integer that no other integer rounds to as a float.
 pub(crate) const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
+
+impl Cases {
+    pub fn iter(&self) -> std::slice::Iter<'_, String> {
+        self.names.iter()
+    }
+
+    pub fn contains(&self, name: &str) -> bool {
+        self.positions.contains_key(name)
+    }
+
+    /// Returns the number that represents a case in keys.
+    pub fn position(&self, name: &str) -> Option<usize> {
+        self.positions.get(name).copied()
+    }
+
+    pub(crate) fn name(&self, position: usize) -> Option<&String> {
+        self.names.get(position)
+    }
+
+    /// Returns true if each number means the same in both lists: one starts with the other.
+    pub(crate) fn agrees_with(&self, other: &Cases) -> bool {
+        self.iter().zip(other.iter()).all(|(own, other)| own == other)
+    }
+}
+
+impl FromIterator<String> for Cases {
+    fn from_iter<I: IntoIterator<Item = String>>(names: I) -> Self {
+        let mut cases = Cases::default();
+        for name in names {
+            if !cases.contains(&name) {
+                cases.positions.insert(name.clone(), cases.names.len());
+                cases.names.push(name);
+            }
+        }
+        cases
+    }
+}
+
+impl From<Vec<String>> for Cases {
+    fn from(names: Vec<String>) -> Self {
+        names.into_iter().collect()
+    }
+}
+
+impl From<Cases> for Vec<String> {
+    fn from(cases: Cases) -> Self {
+        cases.names
+    }
+}
 
 impl Type {
     /// Returns the values of an integer type.
@@ -82,8 +142,25 @@ impl Type {
         if let Self::Option(inner) = self { inner } else { self }
     }
 
+    /// Returns the type of the values that an index on such a field has: that of a list's elements,
+    /// or the type itself.
+    pub fn element(&self) -> &Type {
+        if let Self::List(element) = self.required() { element } else { self }
+    }
+
+    /// Returns the value that represents `value` in a key: the position of an enum's case, or the
+    /// value itself.
+    pub(crate) fn key_value<'a>(&self, value: &'a Value) -> Cow<'a, Value> {
+        if let (Self::Enum(cases), Value::Text(name)) = (self.element().required(), value)
+            && let Some(position) = cases.position(name)
+        {
+            return Cow::Owned(Value::Integer(position as i128));
+        }
+        Cow::Borrowed(value)
+    }
+
     /// Returns true if every value of `other` is a value of this type, with the same encoding in
-    /// rows and keys.
+    /// rows. So it has in keys, unless an enum's cases have moved.
     pub fn covers(&self, other: &Type) -> bool {
         match (self, other) {
             (Self::Option(own), other) => own.covers(other.required()),
@@ -100,9 +177,8 @@ impl Type {
             (Self::Decimal(Some(own)), Self::Decimal(Some(other))) => {
                 own.0 >= other.0 && own.1 == other.1
             }
-            (Self::Enum(own), Self::Enum(other)) | (Self::Flags(own), Self::Flags(other)) => {
-                own.is_superset(other)
-            }
+            (Self::Enum(own), Self::Enum(other)) => other.iter().all(|case| own.contains(case)),
+            (Self::Flags(own), Self::Flags(other)) => own.is_superset(other),
             (Self::Variant(own), Self::Enum(other)) => {
                 other.iter().all(|case| own.get(case) == Some(&None))
             }
@@ -152,14 +228,14 @@ impl Type {
     }
 
     /// Returns true if an index can sort the type in descending order.
-    pub(crate) fn is_number(&self) -> bool {
+    pub(crate) fn can_descend(&self) -> bool {
         self.integers().is_some()
-            || matches!(self, Self::F32 | Self::F64 | Self::Decimal(_) | Self::Timestamp)
+            || matches!(self, Self::F32 | Self::F64 | Self::Decimal(_))
+            || matches!(self, Self::Date | Self::Timestamp | Self::Enum(_))
     }
 
     pub(crate) fn is_scalar(&self) -> bool {
-        self.is_number()
-            || matches!(self, Self::Bool | Self::String | Self::Bytes | Self::Uuid | Self::Enum(_))
+        self.can_descend() || matches!(self, Self::Bool | Self::String | Self::Bytes | Self::Uuid)
     }
 
     pub(crate) fn validate(&self, depth: usize) -> Result<(), TableError> {
@@ -220,7 +296,7 @@ impl Type {
             }
             (Self::Map(_) | Self::Record(_), Value::Map(entries)) => self.conform_map(entries)?,
             (Self::Variant(_), Value::Map(case)) if case.len() == 1 => self.conform_map(case)?,
-            (Self::Decimal(_) | Self::Timestamp | Self::Uuid, value) => {
+            (Self::Decimal(_) | Self::Date | Self::Timestamp | Self::Uuid, value) => {
                 *value = self.exact(value)?
             }
             (_, value) => *value = self.number(value).ok_or_else(|| value.mismatch(self))?,
@@ -228,7 +304,7 @@ impl Type {
         Ok(())
     }
 
-    /// Converts a decimal, a timestamp or a UUID from its text or its stored form.
+    /// Converts a decimal, a date, a timestamp or a UUID from its text or its stored form.
     fn exact(&self, value: &Value) -> Result<Value, TableError> {
         let converted = match (self, value) {
             (Self::Decimal(_), Value::Decimal(_)) | (Self::Uuid, Value::Uuid(_)) => {
@@ -243,6 +319,9 @@ impl Type {
                     value.mismatch("a decimal or its text in quotes, as a float is inexact")
                 );
             }
+            (Self::Date, Value::Date(date)) if scalar::is_valid_date(*date) => Some(value.clone()),
+            (Self::Date, Value::Date(date)) => Some(scalar::parse_date(&date.to_string())?.into()),
+            (Self::Date, Value::Text(text)) => Some(scalar::parse_date(text)?.into()),
             (Self::Timestamp, Value::Timestamp(it)) => {
                 Some(scalar::to_micros(*it).map(|_| value.clone())?)
             }
@@ -270,7 +349,7 @@ impl Type {
                 let Ok(Value::Decimal(number)) = Self::Decimal(None).exact(value) else {
                     return None;
                 };
-                let end = Decimal::from(10_u64.pow((precision - scale).into()));
+                let end = Decimal::from_i128_with_scale(10_i128.pow((precision - scale).into()), 0);
                 let mut floor = number
                     .clamp(-end, end)
                     .round_dp_with_strategy(scale.into(), ToNegativeInfinity);
@@ -357,9 +436,8 @@ impl Type {
         match self {
             Self::Option(_) if text.is_empty() => Ok(Value::Null),
             Self::Option(inner) => inner.parse_text(text),
-            Self::String | Self::Bytes | Self::Enum(_) | Self::Decimal(_) | Self::Uuid => {
-                self.parse_json(&text.into())
-            }
+            Self::String | Self::Bytes | Self::Enum(_) => self.parse_json(&text.into()),
+            Self::Decimal(_) | Self::Date | Self::Uuid => self.parse_json(&text.into()),
             _ => self.parse_json(&serde_json::from_str(text).unwrap_or_else(|_| text.into())),
         }
     }
@@ -430,7 +508,7 @@ impl Display for Type {
                 let fields = fields.iter().map(|(name, ty)| format!("{name}: {ty}"));
                 write!(f, "record {{ {} }}", list(fields))
             }
-            Self::Enum(cases) => write!(f, "enum {{ {} }}", list(cases)),
+            Self::Enum(cases) => write!(f, "enum {{ {} }}", list(cases.iter())),
             Self::Flags(names) => write!(f, "flags {{ {} }}", list(names)),
             Self::Variant(cases) => {
                 let case = |(name, ty): (&String, &Option<Type>)| match ty {

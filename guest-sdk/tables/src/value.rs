@@ -9,10 +9,11 @@ use crate::cbor::token::{PREFIX, Token};
 use crate::error::TableError;
 use crate::error::TableErrorKind::Invalid;
 use crate::limits::{FIELDS_MAX, TYPE_DEPTH_MAX};
-use crate::scalar::{Decimal, Timestamp, Uuid, format_timestamp};
+use crate::scalar::{Date, Decimal, Timestamp, Uuid, format_timestamp};
 
 /// The value of a field. It is displayed as JSON, with bytes as hexadecimal strings and non-finite
-/// floats as `"NaN"`, `"Infinity"` and `"-Infinity"`. Decimals, timestamps and UUIDs are strings.
+/// floats as `"NaN"`, `"Infinity"` and `"-Infinity"`. Decimals, dates, timestamps and UUIDs are
+/// strings.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Value {
     #[default]
@@ -21,6 +22,7 @@ pub enum Value {
     Integer(i128),
     Float(f64),
     Decimal(Decimal),
+    Date(Date),
     Timestamp(Timestamp),
     Uuid(Uuid),
     /// A string, or the name of a case without a payload.
@@ -94,6 +96,7 @@ impl Value {
             Self::Integer(number) => Token::integer(*number).write(out),
             Self::Float(number) => Token::Float(*number).write(out),
             Self::Decimal(number) => Token::Decimal(*number).write(out),
+            Self::Date(date) => Token::Text(&date.to_string()).write(out),
             Self::Timestamp(time) => Token::integer(time.timestamp_micros().into()).write(out),
             Self::Uuid(id) => Token::Bytes(id.as_bytes()).write(out),
             Self::Text(text) => Token::Text(text).write(out),
@@ -183,6 +186,7 @@ impl Display for Value {
             Self::Float(number) if *number > 0.0 => f.write_str("\"Infinity\""),
             Self::Float(_) => f.write_str("\"-Infinity\""),
             Self::Decimal(number) => write!(f, "\"{number}\""),
+            Self::Date(date) => write!(f, "\"{date}\""),
             Self::Timestamp(time) => write!(f, "\"{}\"", format_timestamp(*time)),
             Self::Uuid(id) => write!(f, "\"{id}\""),
             Self::Text(text) => write!(f, "{}", serde_json::Value::from(&**text)),
@@ -224,6 +228,7 @@ conversions! {
     Integer: u8, u16, u32, u64, i8, i16, i32, i64, i128;
     Float: f32, f64;
     Decimal: Decimal;
+    Date: Date;
     Timestamp: Timestamp;
     Uuid: Uuid;
     Text: &str, String;

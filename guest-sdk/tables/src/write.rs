@@ -4,9 +4,9 @@
 //! nothing behind, and that an empty group of a count or sum has no keys.
 
 use crate::descriptor::{IndexDescriptor, TableState};
-use crate::error::TableError;
-use crate::error::TableErrorKind::{Corrupt, Duplicate, Invalid, Pending};
-use crate::layout::{MARKERS, check_copyable, entry_key, pointer, sibling};
+use crate::error::TableErrorKind::{Corrupt, Invalid, Pending};
+use crate::error::{Constraint, TableError};
+use crate::layout::{MARKERS, check_copyable, check_list_entries, entry_keys, pointer, sibling};
 use crate::row::Row;
 use crate::scalar::Decimal;
 use crate::schema::{Field, Index, IndexKind, field};
@@ -67,6 +67,7 @@ pub(crate) fn write_row<'a, S: Store>(
     after: Option<&'a Row<'a>>,
 ) -> Result<(), S::Error> {
     let value = after.map(Row::encode).transpose()?;
+    check_list_entries(after.map_or(0, Row::list_entries))?;
     let mut edits = vec![];
     for index in indexes {
         let earlier = edits.len();
@@ -127,41 +128,53 @@ fn add_edits<'a, S: Store>(
     {
         return Ok(());
     }
-    let key = |row: Option<&Row<'_>>| row.map_or(Ok(None), |row| entry_key(row, entry));
-    let (old, new) = (key(before)?, key(after)?);
+    let old = entries_of(before, entry)?;
+    let new = entries_of(after, entry)?;
+    let removed = old.iter().filter(|key| new.binary_search(key).is_err());
     if index.is_aggregate() {
         let total = |row: Option<&Row<'_>>| row.map(|it| Total::of(it, index)).unwrap_or_default();
-        let (removed, added) = (total(before).negated(), total(after));
-        let mut adjust = |key: Option<Vec<u8>>, amount: Total| {
-            let key = key.filter(|_| amount != Total::default());
-            edits.extend(key.map(|key| (S::CELL.key(key), Edit::Adjust(amount))));
-        };
-        if old == new {
-            adjust(new, added.plus(removed));
-        } else {
-            adjust(old, removed);
-            adjust(new, added);
+        let decrease = total(before).negated();
+        let increase = total(after);
+        edits.extend(removed.map(|key| (S::CELL.key(key.clone()), Edit::Adjust(decrease))));
+        for key in new {
+            let stays = old.binary_search(&key).is_ok();
+            let amount = if stays { increase.plus(decrease) } else { increase };
+            if amount != Total::default() {
+                edits.push((S::CELL.key(key), Edit::Adjust(amount)));
+            }
         }
-    } else if old != new {
-        let unique = after.filter(|_| index.kind == IndexKind::Unique);
-        let is_shared = index.global && index.kind == IndexKind::Unique;
-        edits.extend(old.map(|key| (key, if is_shared { Edit::RemoveOwn } else { Edit::Remove })));
-        edits.extend(
-            new.map(|key| (key, unique.map_or(Edit::Add, |it| Edit::AddUnique(index, it)))),
-        );
+        return Ok(());
+    }
+
+    let is_shared = index.global && index.kind == IndexKind::Unique;
+    for key in removed {
+        edits.push((key.clone(), if is_shared { Edit::RemoveOwn } else { Edit::Remove }));
+    }
+    let unique = after.filter(|_| index.kind == IndexKind::Unique);
+    for key in new.into_iter().filter(|key| old.binary_search(key).is_err()) {
+        edits.push((key, unique.map_or(Edit::Add, |row| Edit::AddUnique(index, row))));
     }
     Ok(())
+}
+
+/// Like [`entry_keys`], for a row that may be absent.
+pub(crate) fn entries_of(
+    row: Option<&Row<'_>>,
+    index: &IndexDescriptor,
+) -> Result<Vec<Vec<u8>>, TableError> {
+    row.map_or(Ok(vec![]), |row| entry_keys(row, index))
 }
 
 /// Returns the error for a row that repeats a primary key, or the values of a unique index.
 pub fn duplicate(row: &Row<'_>, index: Option<&Index>) -> TableError {
     let table = &row.table.name;
-    Duplicate.error(match index {
-        Some(Index { name, fields, .. }) => {
-            format!("unique index {name} of {table} already has {}", row.describe(fields))
-        }
-        None => format!("{table} already has a row {}", row.describe(&row.table.key)),
-    })
+    let fields = index.map_or(&row.table.key, |index| &index.fields);
+    let values = row.describe(fields);
+    let message = match index {
+        Some(index) => format!("unique index {} of {table} already has {values}", index.name),
+        None => format!("{table} already has a row {values}"),
+    };
+    Constraint { index: index.map(|it| it.name.clone()), fields: fields.clone() }.error(message)
 }
 
 impl Total {
@@ -177,7 +190,7 @@ impl Total {
     /// Returns the sum in the type of the summed field: an integer, a decimal, or null for a count.
     ///
     /// # Errors
-    /// `Invalid` if a decimal sum exceeds 96 bits, which takes 79 billion rows.
+    /// `Invalid` if a decimal sum exceeds 96 bits, about 29 digits.
     pub fn typed_sum(self, fields: &[Field], index: &Index) -> Result<Value, TableError> {
         let Some(name) = index.summed() else { return Ok(Value::Null) };
         let Some(scale) = field(fields, name)?.ty.required().scale() else {
@@ -203,7 +216,7 @@ impl Total {
         (self != Total::default()).then(|| Value::from(self).to_record())
     }
 
-    /// Adds two totals. Only corrupt cells can overflow, because fields have at most 64 bits.
+    /// Adds two totals. An overflow takes corrupt cells, or 17 billion of the largest decimals.
     #[must_use]
     pub fn plus(self, other: Total) -> Total {
         Total { count: self.count.wrapping_add(other.count), sum: self.sum.wrapping_add(other.sum) }

@@ -55,13 +55,16 @@ export const string = new Column<string>(typeOf('string'));
 export const bytes = new Column<Uint8Array>(typeOf('bytes'));
 
 /**
- * An exact number as text, such as `'19.99'`. With a precision (at most 18) and a scale, as keys
+ * An exact number as text, such as `'19.99'`. With a precision (at most 28) and a scale, as keys
  * and sums require, excess digits are rejected. Without them, a value keeps its own scale.
  */
 export function decimal(precision?: number, scale = 0): Column<string> {
   const type = typeOf('decimal');
   return new Column(precision === undefined ? type : { ...type, digits: [precision, scale] });
 }
+
+/** A calendar day as text, such as `'2030-01-31'`, in the years 1 to 9999. */
+export const date = new Column<string>(typeOf('date'));
 
 /** Microseconds since 1970 in UTC, as from `context.now()`. A `Date` would drop microseconds. */
 export const timestamp = new Column<bigint>(typeOf('timestamp'));
@@ -104,7 +107,7 @@ export function record<F extends Record<string, Column>>(fields: F): Column<Shap
   return new RowCodec(fields).toRecord();
 }
 
-/** One of the given strings: `t.enum('held', 'paid')`. Indexes sort the cases by name. */
+/** One of the given strings: `t.enum('held', 'paid')`. Indexes sort the cases in this order. */
 function enumeration<const Names extends string[]>(...names: Names): Column<Names[number]> {
   return new Column({ kind: 'enum', members: names.map((name) => caseOf(name, null)) });
 }

@@ -13,5 +13,6 @@ export { Key, parts } from './keys.ts';
 export type { Part } from './keys.ts';
 export * as store from './store.ts';
 export { TableError, table } from './tables.ts';
-export type { Bounds, Groups, Projected, RowOf, Select, Table } from './tables.ts';
+export type { AnyOf, Bounds, Changes, Constraint, Group, Groups } from './tables.ts';
+export type { Projected, RowOf, Select, Table } from './tables.ts';
 export * as timers from './timers.ts';

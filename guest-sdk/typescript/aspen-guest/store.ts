@@ -62,7 +62,7 @@ export function exists(key: Bytes): boolean {
   return native.exists(toBytes(key));
 }
 
-/** Creates or replaces a key. A call writes at most 1,024 keys and 4 MiB of keys and values. */
+/** Creates or replaces a key. A call writes at most 16,384 keys and 4 MiB of keys and values. */
 export function put(key: Bytes, value: Bytes): void {
   const bytes = toBytes(key);
   native.put(bytes, toBytes(value, 'value'));

@@ -4,20 +4,22 @@
 // throws a `TableError` and writes nothing. Out of scope: key layout, index maintenance and schema
 // checks, which are the host's work.
 import { type Layout, native } from './native.ts';
-import { encodeItem } from './record.ts';
+import { encodeItem, encodeRow } from './record.ts';
 import { type Column, type Defaulted, type Fields, RowCodec, type Shape } from './rows.ts';
-import { checkNothingOmitted } from './rows.ts';
+import { checkNothingOmitted, convert } from './rows.ts';
 import { type Signature, type Type, innerOf, memberOf, optionOf } from './types.ts';
 import { snakeCase, typeOf } from './types.ts';
-import { Refusal, refuse, within } from './values.ts';
+import { Refusal, isPlain, refuse, within } from './values.ts';
 
 /** The numbers of the operations of `aspen:function/tables`. */
 const [GET, INSERT, UPDATE, UPSERT, DELETE, SCAN, TOTAL, NEXT_ID, GET_MANY] = [
   0, 1, 2, 3, 4, 5, 6, 7, 8,
 ];
+const [COUNT, GROUPS, DELETE_MANY, PATCH] = [9, 10, 11, 12];
 
 /** The outputs that do not depend on the table. Counts and sums are read as their digits. */
 const BOOLEAN = native.compile(typeOf('bool'));
+const NUMBER = native.compile(typeOf('u32'));
 const ID = native.compile(typeOf('u64'));
 const COUNT_AND_SUM = native.compile(typeOf('tuple', typeOf('decimal'), typeOf('decimal')));
 const TABLE_NAME = native.compile(typeOf('tuple', typeOf('string')));
@@ -26,7 +28,7 @@ const TABLE_NAME = native.compile(typeOf('tuple', typeOf('string')));
 const PAGE_FIRST = 4;
 const PAGE_MAX = 256;
 
-/** The most keys that the host reads in one operation. */
+/** The most keys or rows that the host reads in one operation. */
 const KEYS_MAX = 1000;
 
 const declared = new Map<string, Source>();
@@ -52,8 +54,9 @@ let iterators = 0n;
  * Declares a table. Call it at the top level of a module.
  *
  * The result is a `Table` with one more method per index, which has the name of the index. Such a
- * method takes the tag, unless the index is global, and then values for any number of the index's
- * leading fields. It returns a `Select`, or `Groups` for a count or sum.
+ * method takes the tag, unless the index is global or table-wide, and then values for any number of
+ * the index's leading fields. `{ in: [...] }` can take the place of each. It returns a `Select`, or
+ * `Groups` for a count or sum.
  */
 export function table<
   F extends Fields,
@@ -73,11 +76,17 @@ export function table<
   const result: any = new Table(source);
   const indexSchemas = Object.entries<Index<unknown>>(indexes).map(([index, options]) => {
     if (index in result) throw new TypeError(`index ${index} of ${name} has the name of a method`);
-    const Selection: new (query: Query) => unknown = options.count || options.sum ? Groups : Select;
-    const summed = source.codec.columns[source.codec.names.indexOf(options.sum as string)];
-    const toSum = summed && (isDecimal(summed.type) ? String : BigInt);
     const stored = snakeCase(index);
-    result[index] = (...equal: unknown[]) => new Selection(queryOf(source, stored, equal, toSum));
+    source.indexNames.set(stored, index);
+    if (options.count || options.sum) {
+      const tags = options.global || options.tableWide ? [] : [tag];
+      const by = [...tags, ...(options.count ?? options.by ?? [])] as string[];
+      const aggregate = source.aggregate(by, options.sum as string | undefined);
+      result[index] = (...equal: unknown[]) =>
+        new Groups(queryOf(source, stored, equal), aggregate);
+    } else {
+      result[index] = (...equal: unknown[]) => new Select(queryOf(source, stored, equal));
+    }
     return indexSchema(index, options);
   });
   declared.set(name, source);
@@ -117,7 +126,7 @@ export interface Declaration<F extends Fields, Tag, Key, Indexes, Old extends Fi
 
 /** An index, a count or a sum. It has exactly one of `index`, `unique`, `count` and `sum`. */
 export interface Index<Field> {
-  /** The fields of an index. */
+  /** The fields of an index. If one is a list, a row has an entry for each of its elements. */
   index?: readonly Field[];
   /** The fields of a unique index. Rows in which one of them is `undefined` never conflict. */
   unique?: readonly Field[];
@@ -127,10 +136,34 @@ export interface Index<Field> {
   sum?: Field;
   /** The fields by which a sum is grouped. */
   by?: readonly Field[];
-  /** The numeric fields that sort in descending order. */
+  /** The numbers, dates, timestamps and enums that sort in descending order. */
   descending?: readonly Field[];
   /** Partition the entries by their first field instead of by the row's tag. */
   global?: boolean;
+  /** Order the entries across all tags. Reading needs all shards, but writing a row does not. */
+  tableWide?: boolean;
+}
+
+/**
+ * Several values for one field of a selection, like SQL's `IN`. The rows of all values are merged
+ * in the order of the fields that follow. A selection may have up to 1,000 combinations of values.
+ */
+export interface AnyOf<Value> {
+  in: readonly Value[];
+}
+
+/** New values for some fields. `undefined` leaves a field unchanged; `null` empties an option. */
+export type Changes<Row> = {
+  [Name in keyof Row]?: Row[Name] | undefined | (undefined extends Row[Name] ? null : never);
+};
+
+/** The primary key or the unique index that a row violates. */
+export interface Constraint {
+  table: string;
+  /** The name of the unique index, or `undefined` for the primary key. */
+  index: string | undefined;
+  /** The fields of the index or of the primary key. */
+  fields: string[];
 }
 
 /** The type of a table's rows: `RowOf<typeof bookings>`. */
@@ -155,10 +188,13 @@ export class TableError extends Error {
    * or unique index has the values already, and `not-found` if the row to update does not exist.
    */
   readonly kind: 'invalid' | 'duplicate' | 'not-found';
+  /** The violated constraint, if the kind is `duplicate`. */
+  readonly constraint: Constraint | undefined;
 
-  constructor(kind: TableError['kind'], message: string) {
+  constructor(kind: TableError['kind'], message: string, constraint?: Constraint) {
     super(message);
     this.kind = kind;
+    this.constraint = constraint;
   }
 }
 
@@ -205,6 +241,14 @@ export class Table<Row, NewRow, Key extends unknown[]> {
     this.#source.write(UPDATE, row);
   }
 
+  /**
+   * Sets some fields of the row with this primary key, without reading it. Throws `not-found` if
+   * there is none. The fields of the primary key cannot change.
+   */
+  patch(...keyAndChanges: [...key: Key, changes: Changes<Row>]): void {
+    this.#source.patch(keyAndChanges.slice(0, -1), keyAndChanges.at(-1));
+  }
+
   /** Adds a row, or replaces the row with the same primary key. */
   upsert(row: Whole<NewRow>): void {
     this.#source.write(UPSERT, row);
@@ -238,10 +282,13 @@ export interface Bounds<Value> {
 /**
  * An immutable, iterable selection of rows, in the order of the index and then of the primary key.
  *
- * Rows are fetched on demand and each costs fuel, so use `page` on data that grows. An iterator
+ * Rows are fetched on demand and each costs fuel, so use `limit` on data that grows. An iterator
  * visits each row that was selected when it started, once and with its current values, unless the
- * call has since deleted it or moved it out of the selection. Reading throws `invalid` if a range
- * is reversed or on an enum, or if a cursor is from another selection.
+ * call has since deleted it or moved it out of the selection.
+ *
+ * As in SQL, the cursor, `skip` and `limit` apply in this order and in the final direction,
+ * whichever method comes first. Reading throws `invalid` if a range is reversed, if a cursor is
+ * from another selection, or if an index on a list is read without a value for it.
  */
 export class Select<Row, Field = never> {
   readonly #query: Query;
@@ -270,9 +317,41 @@ export class Select<Row, Field = never> {
     return new Select({ ...this.#query, cursor });
   }
 
+  /** Skips rows. The host steps over their keys without reading them; a cursor is cheaper still. */
+  skip(count: number): Select<Row, Field> {
+    return new Select({ ...this.#query, skip: this.#query.skip + checkedCount(count, 'skip') });
+  }
+
+  /** Selects at most this many rows. */
+  limit(count: number): Select<Row, Field> {
+    const limit = Math.min(this.#query.limit, checkedCount(count, 'limit'));
+    return new Select({ ...this.#query, limit });
+  }
+
+  /** Returns the number of rows, at the cost of their keys. A `count` index is cheaper for many. */
+  count(): number {
+    return this.#execute(COUNT, this.#query.limit);
+  }
+
+  /** Returns true if there is a row, without reading it. */
+  exists(): boolean {
+    return this.#execute(COUNT, Math.min(this.#query.limit, 1)) > 0;
+  }
+
+  /** Deletes the rows, and returns their number. */
+  delete(): number {
+    this.#query.source.writes += 1;
+    return this.#execute(DELETE_MANY, this.#query.limit);
+  }
+
   /** Returns the first row. */
   first(): Row | undefined {
     return new Scan<Row>(this.#query).read(1);
+  }
+
+  /** Returns all rows. */
+  toArray(): Row[] {
+    return new Scan<Row>(this.#query).readRows(Infinity);
   }
 
   /**
@@ -280,47 +359,74 @@ export class Select<Row, Field = never> {
    * in later calls with the same index and direction.
    */
   page(limit: number): { rows: Row[]; cursor: Uint8Array | undefined } {
-    if (!Number.isSafeInteger(limit) || limit < 0)
-      refuse(limit, 'expected a non-negative integer', 'limit');
     const scan = new Scan<Row>(this.#query);
-    let rows: Row[] = [];
-    while (rows.length < limit && scan.more) rows = rows.concat(scan.readPage(limit - rows.length));
+    const rows = scan.readRows(checkedCount(limit, 'limit'));
     return { rows, cursor: scan.more ? scan.cursor : undefined };
   }
 
   [Symbol.iterator](): Iterator<Row, undefined> {
     return new Scan<Row>(this.#query, (iterators += 1n));
   }
+
+  #execute(operation: number, limit: number): number {
+    const { source, index, equal, lower, upper, reverse, cursor, skip } = this.#query;
+    const rows = limit === Infinity ? null : BigInt(limit);
+    const input = [index, equal, lower, upper, reverse, rows, cursor ?? null, BigInt(skip)];
+    return source.execute(operation, input, NUMBER);
+  }
+}
+
+/** One group of a count or sum. */
+export interface Group<Key, Sum> {
+  /** The tag, unless the index is global or table-wide, and the fields of the index. */
+  key: Key;
+  /** The number of rows. */
+  count: number;
+  /** The exact sum, or `undefined` in a count. */
+  sum: Sum;
 }
 
 /** A selection of the groups of a count or sum. Reading it scans the groups, not the rows. */
-export class Groups<Field = never, Sum = bigint> {
+export class Groups<Field = never, Sum = bigint, Key = unknown> {
   readonly #query: Query;
+  readonly #aggregate: Aggregate;
 
-  constructor(query: Query) {
+  constructor(query: Query, aggregate: Aggregate) {
     this.#query = query;
+    this.#aggregate = aggregate;
   }
 
   /** Selects the groups in which the next field is within bounds. */
-  range(bounds: Bounds<Field>): Groups<never, Sum> {
-    return new Groups(bounded(this.#query, bounds));
+  range(bounds: Bounds<Field>): Groups<never, Sum, Key> {
+    return new Groups(bounded(this.#query, bounds), this.#aggregate);
   }
 
   /** Returns the number of rows in the selected groups. */
   count(): number {
-    return Number(this.#total()[0]);
+    return Number(this.#execute(TOTAL, COUNT_AND_SUM)[0]);
   }
 
   /** Returns the exact sum over the selected groups. Throws if the index is a count. */
   sum(): Sum {
-    const { toSum, index } = this.#query;
-    if (!toSum) throw new TypeError(`${index} is a count; declare it with sum instead`);
-    return toSum(this.#total()[1]) as Sum;
+    const { toSum } = this.#aggregate;
+    if (!toSum) throw new TypeError(`${this.#query.index} is a count; declare it with sum instead`);
+    return toSum(this.#execute(TOTAL, COUNT_AND_SUM)[1]) as Sum;
   }
 
-  #total(): unknown[] {
+  /** Returns the selected groups that have rows, in the order of the index: at most 10,000. */
+  groups(): Group<Key, Sum>[] {
+    const { toSum, groups } = this.#aggregate;
+    const found = this.#execute(GROUPS, groups);
+    for (const group of found) {
+      group.count = Number(group.count);
+      group.sum = toSum?.(group.sum);
+    }
+    return found;
+  }
+
+  #execute(operation: number, output: Layout): any[] {
     const { source, index, equal, lower, upper } = this.#query;
-    return source.execute(TOTAL, [index, equal, lower, upper], COUNT_AND_SUM);
+    return source.execute(operation, [index, equal, lower, upper], output);
   }
 }
 
@@ -343,15 +449,37 @@ type Typed<F extends Fields, Tag, Key extends Names, Indexes> = {
   readonly [Name in keyof Indexes]: Selector<
     Shape<F>,
     Indexes[Name],
-    ValuesOf<F, [...(Indexes[Name] extends { global: true } ? [] : [Tag]), ...By<Indexes[Name]>]>
+    [...(Indexes[Name] extends Tagless ? [] : [Tag]), ...By<Indexes[Name]>]
   >;
 } & Table<Shape<F>, Shape<F, Defaulted>, ValuesOf<F, [Tag, ...Key]>>;
 
-type Selector<Row, Options, Values extends unknown[]> = <Equal extends Prefix<Values>>(
+type Tagless = { global: true } | { tableWide: true };
+
+/** The method for an index whose selections have the fields `List`. */
+type Selector<Row, Options, List extends unknown[]> = <
+  Equal extends Arguments<Options, Elements<Row, List>>,
+>(
   ...equal: Equal
 ) => Options extends { count: unknown } | { sum: unknown }
-  ? Groups<Next<Values, Equal>, SumOf<Row[Options[keyof Options & 'sum'] & keyof Row]>>
-  : Select<Row, Next<Values, Equal>>;
+  ? Groups<
+      Next<Elements<Row, List>, Equal>,
+      Options extends { sum: infer Summed } ? SumOf<Row[Summed & keyof Row]> : undefined,
+      { [Name in List[number] & keyof Row]: Element<Row[Name]> }
+    >
+  : Select<Row, Next<Elements<Row, List>, Equal>>;
+
+type Arguments<Options, Values> = Options extends { tableWide: true }
+  ? [] | Prefix<Values, never>
+  : Options extends { global: true }
+    ? [] | Prefix<Values>
+    : Prefix<Values>;
+
+/** The values by which fields are selected. */
+type Elements<Row, List extends unknown[]> = {
+  [At in keyof List]: Element<Row[List[At] & keyof Row]>;
+};
+
+type Element<Value> = NonNullable<Value> extends (infer Item)[] ? Item : Value;
 
 /** The sum of a decimal is a decimal. */
 type SumOf<Value> = string extends Value ? string : bigint;
@@ -368,8 +496,10 @@ type ValuesOf<F extends Fields, List extends unknown[]> = {
 
 /** The nonempty prefixes of a tuple. The first value selects the shard, so it must be present. */
 type Prefix<Values, Absent = undefined> = Values extends [infer First, ...infer Rest]
-  ? [Exclude<First, Absent>] | [Exclude<First, Absent>, ...Prefix<Rest, never>]
+  ? [Match<First, Absent>] | [Match<First, Absent>, ...Prefix<Rest, never>]
   : never;
+
+type Match<Value, Absent> = Exclude<Value, Absent> | AnyOf<NonNullable<Value>>;
 
 /** The type of the value that follows a prefix. */
 type Next<Values extends unknown[], Equal extends unknown[]> = NonNullable<Values[Equal['length']]>;
@@ -383,10 +513,17 @@ interface Query {
   lower: Bound;
   upper: Bound;
   reverse: boolean;
-  toSum: ((digits: any) => unknown) | undefined;
+  skip: number;
+  limit: number;
   /** The positions of the fields to read, unless all are wanted. */
   positions?: number[];
   cursor?: Uint8Array | undefined;
+}
+
+/** How the outputs of a count or sum are read. */
+interface Aggregate {
+  toSum: ((digits: any) => unknown) | undefined;
+  groups: Layout;
 }
 
 /** The layouts of the outputs that have several rows. */
@@ -406,6 +543,8 @@ class Source {
   readonly rowLayout: Layout;
   /** The number of row writes so far, by which a scan detects that its page may be stale. */
   writes = 0;
+  /** The declared name of each index, by its stored name. */
+  readonly indexNames = new Map<string, string>();
   readonly #migrate: ((old: any) => unknown) | undefined;
   /** The former name of each renamed field. */
   readonly #renamed: Map<string, unknown>;
@@ -450,6 +589,26 @@ class Source {
       members: positions?.map((at) => members[at]!) ?? members,
       previous: this.previous?.type,
       migrate: (old) => this.codec.complete(this.migrate(old).row, positions),
+    };
+  }
+
+  /** Describes a count or sum whose groups have the fields `by`. */
+  aggregate(by: string[], summed: string | undefined): Aggregate {
+    const { members } = this.codec.type;
+    const key = this.positions(by).map((at) => {
+      const member = members[at]!;
+      const required = requiredOf(member.type!);
+      return required.kind === 'list' ? { ...member, type: innerOf(required) } : member;
+    });
+    const parts = [
+      memberOf('key', { kind: 'row', members: key }),
+      memberOf('count', typeOf('decimal')),
+      memberOf('sum', typeOf('decimal')),
+    ];
+    const sum = summed && requiredOf(members[this.positions([summed])[0]!]!.type!);
+    return {
+      toSum: sum ? (sum.kind === 'decimal' ? String : BigInt) : undefined,
+      groups: native.compile(typeOf('list', { kind: 'row', members: parts })),
     };
   }
 
@@ -502,6 +661,35 @@ class Source {
     }
   }
 
+  patch(key: unknown[], changes: any): void {
+    this.writes += 1;
+    const names = [];
+    const positions = [];
+    const values = [];
+    try {
+      if (!isPlain(changes)) refuse(changes, 'expected an object with the fields to change');
+      for (const name of Object.keys(changes)) {
+        const at = this.codec.names.indexOf(name);
+        if (at < 0) refuse(changes, `it has the unknown field ${name}`);
+        if (changes[name] === undefined) continue;
+        names.push(name);
+        positions.push(BigInt(at));
+        try {
+          values.push(convert(this.codec.columns[at]!.write, changes[name]));
+        } catch (error) {
+          throw within(error, name);
+        }
+      }
+      const input = [key, positions, values];
+      const encoded = native.encodeItem(input);
+      // If a value cannot be encoded, this throws an error that names its field.
+      if (!encoded) encodeRow(values, names);
+      native.execute(this.name, PATCH, encoded ?? encodeItem(input), undefined);
+    } catch (error) {
+      throw this.#tableError(error);
+    }
+  }
+
   execute(operation: number, input: unknown[], output: Layout): any {
     try {
       return native.execute(this.name, operation, encodeItem(input), output);
@@ -512,6 +700,13 @@ class Source {
 
   /** Converts the refusal of a value, or the host's rejection of an operation. */
   #tableError(error: any): unknown {
+    if (error?.rejected === 'duplicate') {
+      const { members } = this.codec.type;
+      const declared = (name: string) => members.find(({ stored }) => stored === name)?.key ?? name;
+      const index = this.indexNames.get(error.index) ?? error.index;
+      const constraint = { table: this.name, index, fields: error.fields.map(declared) };
+      return new TableError('duplicate', error.message, constraint);
+    }
     if (error?.rejected) return new TableError(error.rejected, error.message);
     if (!(error instanceof Refusal)) return error;
     error.prepend(this.name);
@@ -530,7 +725,12 @@ class Scan<Row> {
   #cursors: Uint8Array | undefined;
   /** The number of rows of the page that have been read. */
   #count = 0;
-  #limit = PAGE_FIRST;
+  /** The size of the next page. */
+  #limit: number;
+  /** The number of rows between the start and the page. */
+  #skip: number;
+  /** The number of rows that may be read, counting from the start of the page. */
+  #remaining: number;
   #writes: number;
   /** The number by which the host recognizes the pages of one iteration. */
   readonly #iterator: bigint | null;
@@ -540,6 +740,9 @@ class Scan<Row> {
     this.#query = query;
     this.#start = query.cursor;
     this.#writes = query.source.writes;
+    this.#limit = query.limit === Infinity ? PAGE_FIRST : query.limit;
+    this.#skip = query.skip;
+    this.#remaining = query.limit;
   }
 
   get cursor(): Uint8Array | undefined {
@@ -562,41 +765,57 @@ class Scan<Row> {
     return this.#count < this.#rows.length ? this.#rows[this.#count++] : undefined;
   }
 
-  /** Returns up to `limit` further rows. */
-  readPage(limit: number): Row[] {
-    this.#fetch(limit);
-    this.#count = this.#rows.length;
-    return this.#rows;
+  /** Returns up to `limit` rows from the start. */
+  readRows(limit: number): Row[] {
+    let rows: Row[] = [];
+    while (rows.length < limit && this.more) {
+      this.#fetch(Math.min(limit - rows.length, KEYS_MAX));
+      this.#count = this.#rows.length;
+      rows = rows.length === 0 ? this.#rows : rows.concat(this.#rows);
+    }
+    return rows;
   }
 
-  #fetch(limit: number): void {
+  #fetch(wanted: number): void {
     const { source, index, equal, lower, upper, reverse, positions } = this.#query;
     const { cursor } = this;
-    const input: unknown[] = [index, equal, lower, upper, reverse, BigInt(limit), cursor ?? null];
-    input.push(this.#iterator, positions?.map(BigInt) ?? null);
-    const page = source.execute(SCAN, input, source.layouts(positions).page);
-    this.more = page[0];
-    this.#cursors = page[1];
-    this.#rows = page[2];
+    if (this.#count > 0) this.#skip = 0;
+    this.#remaining -= this.#count;
     this.#start = cursor;
     this.#count = 0;
-    this.#limit = Math.min(4 * limit, PAGE_MAX);
     this.#writes = source.writes;
+    const limit = Math.min(wanted, this.#remaining);
+    if (limit === 0) {
+      this.more = false;
+      this.#rows = [];
+      return;
+    }
+
+    const input: unknown[] = [index, equal, lower, upper, reverse, BigInt(limit), cursor ?? null];
+    input.push(this.#iterator, positions?.map(BigInt) ?? null, BigInt(this.#skip));
+    const page = source.execute(SCAN, input, source.layouts(positions).page);
+    this.#cursors = page[1];
+    this.#rows = page[2];
+    this.more = page[0] && this.#rows.length < this.#remaining;
+    this.#limit = Math.min(4 * limit, PAGE_MAX);
   }
 }
 
-function isDecimal(type: Type): boolean {
-  return (type.kind === 'option' ? innerOf(type) : type).kind === 'decimal';
+/** Returns the type inside an option, or the type itself. */
+function requiredOf(type: Type): Type {
+  return type.kind === 'option' ? innerOf(type) : type;
 }
 
-function queryOf(
-  source: Source,
-  index: string | null,
-  equal: unknown[],
-  toSum?: Query['toSum'],
-): Query {
+function checkedCount(count: number, name: string): number {
+  if (!Number.isSafeInteger(count) || count < 0)
+    refuse(count, 'expected a non-negative integer', name);
+  return count;
+}
+
+function queryOf(source: Source, index: string | null, equal: unknown[]): Query {
   for (let at = 0; at < equal.length; at += 1) equal[at] ??= null;
-  return { source, index, equal, lower: null, upper: null, reverse: false, toSum };
+  const limit = Infinity;
+  return { source, index, equal, lower: null, upper: null, reverse: false, skip: 0, limit };
 }
 
 function bounded(query: Query, { gt, gte, lt, lte, ...unknown }: Bounds<unknown>): Query {
@@ -612,12 +831,13 @@ function bound(exclusive: unknown, inclusive: unknown): Bound {
 }
 
 function indexSchema(name: string, options: Index<unknown>): object {
-  const { index, unique, count, sum, by, descending, global, ...unknown } = options;
+  const { index, unique, count, sum, by, descending, global, tableWide, ...unknown } = options;
   for (const option in unknown) throw new TypeError(`index ${name}: unknown option ${option}`);
   if ([index, unique, count, sum].filter(Boolean).length !== 1)
     throw new TypeError(`index ${name} needs exactly one of index, unique, count and sum`);
   if (by && !sum) throw new TypeError(`index ${name}: only a sum has the option by`);
   const kind = sum ? { sum: snakeCase(sum) } : index ? 'index' : unique ? 'unique' : 'count';
   const fields = (index ?? unique ?? count ?? by ?? []).map(snakeCase);
-  return { name: snakeCase(name), kind, fields, descending: descending?.map(snakeCase), global };
+  const order = { descending: descending?.map(snakeCase), global, table_wide: tableWide };
+  return { name: snakeCase(name), kind, fields, ...order };
 }

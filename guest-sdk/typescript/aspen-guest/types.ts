@@ -6,6 +6,7 @@
 //   other numbers     number               list, tuple       array
 //   char, string      string               record, flags     object with camelCase fields
 //   decimal, uuid     string               timestamp         bigint, in microseconds
+//   date              'YYYY-MM-DD'
 //   enum              a string             variant, result   { tag, val }
 //   option<T>         T or undefined; { tag: 'some' | 'none', val } if T itself may be undefined
 import { isPlain, refuse, within } from './values.ts';
@@ -52,7 +53,7 @@ export interface Signature {
 export type Tagged = { tag: string; val?: unknown };
 
 type Integer = keyof typeof RANGES;
-type Text = 'char' | 'string' | 'decimal' | 'uuid';
+type Text = 'char' | 'string' | 'decimal' | 'date' | 'uuid';
 type Scalar = Integer | Text | 'bool' | 'f32' | 'f64' | 'bytes' | 'timestamp';
 type Cases = 'enum' | 'option' | 'nested-option' | 'variant' | 'result';
 type Compound = Cases | 'list' | 'map' | 'tuple' | 'record' | 'row' | 'flags';
@@ -254,6 +255,8 @@ function checkedScalar(kind: Exclude<Scalar, 'bytes'>, value: unknown): unknown 
     case 'decimal':
       if (isText || typeof value === 'bigint') return `${value}`;
       return refuse(value, "expected a decimal as a string, such as '19.99'");
+    case 'date':
+      return isText ? value : refuse(value, "expected a date as a string, such as '2030-01-31'");
     case 'timestamp':
       if (typeof value === 'bigint' && value === BigInt.asIntN(64, value)) return value;
       return refuse(value, 'expected microseconds since 1970 as a bigint');

@@ -11,6 +11,7 @@ const KEYWORDS = `as async bool borrow char constructor enum error-context expor
 /** The records of `aspen:function/types`, which the host recognizes by their field. */
 const EXACT_TYPES = {
   decimal: 'decimal-text: string',
+  date: 'date-text: string',
   timestamp: 'unix-micros: s64',
   uuid: 'uuid-text: string',
 };
@@ -19,7 +20,7 @@ const KEBAB_CASE = /^[a-z][a-z0-9]*(-[a-z0-9]+)*$/;
 const ESCAPE = 'utf8-x';
 
 const BIGINTS = ['u64', 's64', 'timestamp'];
-const STRINGS = ['char', 'string', 'decimal', 'uuid'];
+const STRINGS = ['char', 'string', 'decimal', 'date', 'uuid'];
 
 /** Returns the WIT of a world that exports the declared functions. */
 export function deriveWit(world, functions) {

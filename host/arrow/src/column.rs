@@ -8,13 +8,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow_array::{
-    ArrayRef, BinaryArray, BooleanArray, Decimal128Array, FixedSizeBinaryArray, Float64Array,
-    Int64Array, ListArray, MapArray, StringArray, StructArray, TimestampMicrosecondArray,
-    UInt64Array,
+    ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, FixedSizeBinaryArray,
+    Float64Array, Int64Array, ListArray, MapArray, StringArray, StructArray,
+    TimestampMicrosecondArray, UInt64Array,
 };
 use arrow_buffer::{NullBuffer, OffsetBuffer};
 use arrow_schema::{ArrowError, Field};
 use aspen_tables::cbor::token::Token;
+use aspen_tables::scalar::date_of;
 use aspen_tables::types::Type;
 
 /// An array with its name and type.
@@ -64,6 +65,10 @@ fn array(ty: &Type, values: &[&[u8]]) -> Result<ArrayRef, ArrowError> {
         // No one scale fits all values.
         Type::Decimal(None) => {
             Arc::new(StringArray::from_iter(decimals.map(|it| Some(it?.to_string()))))
+        }
+        Type::Date => {
+            let days = tokens.map(|token| Some(date_of(text(token)?)?.to_epoch_days()));
+            Arc::new(Date32Array::from_iter(days))
         }
         Type::Timestamp => {
             let array = TimestampMicrosecondArray::from_iter(integers.map(|it| Some(it? as i64)));

@@ -190,21 +190,7 @@ impl Client {
     async fn page_of(&self, range: KeyRange, options: ScanOptions) -> Result<ScanPage, Error> {
         let limit = options.limit.unwrap_or(SCAN_ENTRIES_MAX);
         let limit = limit.min(SCAN_ENTRIES_MAX);
-        let mut scan = Scan::open(self, range, options.limit(limit), false).await?;
-        let mut items = scan.next_page().await?.unwrap_or_default();
-        let mut bytes: usize = items.iter().map(size).sum();
-        // A single-shard scan returns exactly one page, so that it has a single revision.
-        while scan.sources.len() > 1
-            && bytes < SCAN_PAGE_BYTES
-            && let Some(more) = scan.next_page().await?
-        {
-            bytes += more.iter().map(size).sum::<usize>();
-            items.extend(more);
-        }
-        let revision = scan.revision();
-        let next = scan.token();
-        scan.close().await;
-        Ok(ScanPage { items, revision, next })
+        Scan::open(self, range, options.limit(limit), false).await?.into_page().await
     }
 }
 
@@ -330,6 +316,24 @@ impl Scan {
         };
         self.last = Some(last.key.clone());
         Ok(Some(items))
+    }
+
+    /// Reads the first page, and closes the scan.
+    pub(crate) async fn into_page(mut self) -> Result<ScanPage, Error> {
+        let mut items = self.next_page().await?.unwrap_or_default();
+        let mut bytes: usize = items.iter().map(size).sum();
+        // A single-shard scan returns exactly one page, so that it has a single revision.
+        while self.sources.len() > 1
+            && bytes < SCAN_PAGE_BYTES
+            && let Some(more) = self.next_page().await?
+        {
+            bytes += more.iter().map(size).sum::<usize>();
+            items.extend(more);
+        }
+        let revision = self.revision();
+        let next = self.token();
+        self.close().await;
+        Ok(ScanPage { items, revision, next })
     }
 
     /// Waits until the next entry of every shard is known.

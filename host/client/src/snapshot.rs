@@ -17,8 +17,8 @@ use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::get::only;
 use crate::options::{ReadAt, ScanOptions};
-use crate::scan::Scan;
 use crate::scan::view::{OpenView, View};
+use crate::scan::{Scan, ScanPage};
 
 /// The interval between reads of an idle view. A node closes an unread view after twice this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -92,10 +92,32 @@ impl Snapshot {
     /// # Errors
     /// `InvalidArgument` if the snapshot has no history, and was not opened for this range.
     pub fn scan(&self, range: impl Into<KeyRange>) -> Result<Scan, Error> {
+        self.scan_with(range.into(), ScanOptions::default())
+    }
+
+    /// Like [`Self::scan`], with any options except `at`.
+    pub(crate) fn scan_with(&self, range: KeyRange, options: ScanOptions) -> Result<Scan, Error> {
+        let reads_ahead = self.has_view(&range);
+        self.start(range, options, reads_ahead)
+    }
+
+    /// Like [`Client::scan_page`]. The options must have a limit.
+    pub(crate) async fn scan_page(
+        &self,
+        range: KeyRange,
+        options: ScanOptions,
+    ) -> Result<ScanPage, Error> {
+        self.start(range, options, false)?.into_page().await
+    }
+
+    fn start(
+        &self,
+        range: KeyRange,
+        options: ScanOptions,
+        reads_ahead: bool,
+    ) -> Result<Scan, Error> {
         let Views { client: origin, at, .. } = &*self.0;
-        let range: KeyRange = range.into();
         let shared = self.view(&range).map(OpenView::view);
-        let reads_ahead = shared.is_some();
         let view = match (shared, at.historical()) {
             (Some(view), _) => Some(view),
             (None, Some(at)) => Some(View::transient(&origin.pinned(), &range, at)),
@@ -107,7 +129,7 @@ impl Snapshot {
 
         let client = view.as_ref().map_or(origin, |view| view.client()).pinned();
         let shards = if range.is_empty() { vec![] } else { client.shards_of(&range) };
-        let options = ScanOptions::default().at(*at);
+        let options = options.at(*at);
         Ok(Scan::start(&client, &shards, view, range, options, reads_ahead).with_origin(origin))
     }
 

@@ -24,20 +24,25 @@ mod import;
 mod jobs;
 mod check;
 mod tag_order;
+mod merge;
+mod query;
 mod read;
+mod totals;
 mod cursor;
 
 pub use aspen_core::state::{Allow, Job, JobFailure, JobPhase, JobSpec, JobTask};
 pub use aspen_tables::descriptor::{Descriptor, FormerVersion, IndexDescriptor, TableState};
 pub use aspen_tables::evolve::Change as SchemaChange;
-pub use aspen_tables::layout::Selection;
 pub use aspen_tables::schema::{Encoding, Field, Index, IndexKind, Previous, Schema};
+pub use aspen_tables::select::Selection;
 pub use aspen_tables::types::Type;
 pub use aspen_tables::value::Value as FieldValue;
-pub use aspen_tables::{TableError, TableErrorKind};
+pub use aspen_tables::{Constraint, TableError, TableErrorKind};
 
 pub use self::check::{CheckReport, Problem, ProblemKind};
 pub use self::cursor::RowCursor;
 pub use self::import::{ImportMode, ImportRow, VERSION_FIELD, check_row_version};
-pub use self::read::{Query, Row, RowChange, RowPage, RowWatch, Total};
+pub use self::query::{Query, any_of};
+pub use self::read::{Row, RowChange, RowPage, RowWatch};
+pub use self::totals::{Group, Total};
 pub use crate::handles::{SchemaEvent, SchemaObserver, Tables};

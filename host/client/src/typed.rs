@@ -27,7 +27,7 @@ mod column;
 mod table;
 
 pub use aspen_core::val::{IntoPayload, IntoVal};
-pub use aspen_tables::scalar::{Decimal, Timestamp, Uuid};
+pub use aspen_tables::scalar::{Date, Decimal, Timestamp, Uuid};
 pub use aspen_tables::{chrono, rust_decimal, scalar, uuid};
 pub use call::{Call, Component, TypedDryRun, TypedReply};
 pub use column::{Argument, Column};

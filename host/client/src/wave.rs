@@ -6,8 +6,9 @@
 //! name the argument, the field and the expected type.
 //!
 //! There are other deviations from WAVE. A `list<u8>` may be written as a quoted string, and an
-//! out-of-range float is an error instead of infinity. Decimals, timestamps and UUIDs are strings.
-//! So is a case whose name WAVE does not allow: `"2xl"`, or `("giftCard", 7)` with a payload.
+//! out-of-range float is an error instead of infinity. Decimals, dates, timestamps and UUIDs are
+//! strings. So is a case whose name WAVE does not allow: `"2xl"`, or `("giftCard", 7)` with a
+//! payload.
 
 mod read;
 mod print;
@@ -59,7 +60,9 @@ pub fn text(val: &Val) -> String {
     match val {
         Val::String(text) => text.clone(),
         Val::Enum(case) if !is_label(case) => case.clone(),
-        Val::Decimal(_) | Val::Timestamp(_) | Val::Uuid(_) => print(val).trim_matches('"').into(),
+        Val::Decimal(_) | Val::Date(_) | Val::Timestamp(_) | Val::Uuid(_) => {
+            print(val).trim_matches('"').into()
+        }
         val => print(val),
     }
 }
@@ -128,7 +131,7 @@ mod tests {
     }
 
     fn exact_type() -> impl Strategy<Value = Type> {
-        let all = [Type::Decimal, Type::Timestamp, Type::Uuid];
+        let all = [Type::Decimal, Type::Date, Type::Timestamp, Type::Uuid];
         select([all.to_vec(), vec![Type::Option(Type::Tuple(all.into()).into())]].concat())
     }
 
@@ -158,6 +161,9 @@ mod tests {
             Type::Char => any::<char>().prop_map(Val::Char).boxed(),
             Type::Decimal => (any::<i64>(), 0..29_u32)
                 .prop_map(|(it, scale)| scalar::Decimal::new(it, scale).into())
+                .boxed(),
+            Type::Date => scalar::TIMESTAMP_MICROS
+                .prop_map(|micros| scalar::from_micros(micros).unwrap().date_naive().into())
                 .boxed(),
             Type::Timestamp => scalar::TIMESTAMP_MICROS
                 .prop_map(|it| scalar::from_micros(it).unwrap().into())

@@ -13,8 +13,17 @@ pub const KEY_BYTES_MAX: usize = 1024;
 /// Maximum value size: 1 MiB. Keep larger objects in an object store and store their address here.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum number of reads and writes, combined, in one transaction or call.
+/// Maximum number of reads and writes, combined, in one client transaction.
 pub const TXN_OPS_MAX: usize = 1024;
+
+/// Maximum number of keys that one call writes. This is enough to delete 2,000 rows with three
+/// indexes, of which a count or sum may take two keys. During a schema change, a call may write as
+/// many change markers in addition.
+pub const CALL_WRITES_MAX: usize = 16_384;
+
+/// Maximum number of changes in a call's revision: its writes, as many change markers, and the
+/// record of its timer.
+pub const CALL_CHANGES_MAX: usize = 2 * CALL_WRITES_MAX + 1;
 
 /// Replaces [`TXN_OPS_MAX`] for a transaction that only checks and sets the keys of tables, as an
 /// import does. Applying this many takes a few milliseconds, and amortizes the round trip.
@@ -251,12 +260,17 @@ pub const CORES_PER_SHARD: usize = 4;
 pub const DEFAULT_SHARDS_MAX: u16 = 8;
 
 /// Maximum number of reads by a call that may cross shards: gets, scans and scanned keys. Each is
-/// validated in apply, which then takes about as long as the longest function call.
-pub const CALL_READS_MAX: usize = 16_384;
+/// validated in apply, which then takes about as long as the longest function call. Deleting a row
+/// with three indexes takes 6 to 16 reads.
+pub const CALL_READS_MAX: usize = 32_768;
 
-/// Maximum total size of the keys and range bounds that such a call reads. They share a log entry
-/// with its writes.
-pub const CALL_READ_KEYS_BYTES_MAX: usize = 1 << 20;
+/// Maximum total size of the keys and range bounds that such a call reads. This allows 128 bytes
+/// for each read.
+pub const CALL_READ_KEYS_BYTES_MAX: usize = 4 << 20;
+
+/// Maximum total size of those keys and range bounds together with the call's writes, because they
+/// share a log entry.
+pub const CALL_COMMIT_BYTES_MAX: usize = 5 << 20;
 
 /// Maximum total size of the records that such a call reads, which its coordinator keeps in memory.
 pub const CALL_READ_BYTES_MAX: usize = 16 << 20;
@@ -268,6 +282,10 @@ pub const GROUP_MEMBERS_MAX: usize = 1024;
 /// Maximum encoded size of a group's reads and writes, and of its results. A larger transaction
 /// commits on its own.
 pub const GROUP_BYTES_MAX: usize = 512 << 10;
+
+/// Upper bound on the encoded size of a prepare, which is the largest log entry. It follows from
+/// the limits of a call, and fits in an 8 MiB network frame.
+pub const PREPARE_BYTES_MAX: usize = 7936 << 10;
 
 /// Maximum number of prepared groups and reservations per shard; further ones are rejected.
 pub const PREPARED_MAX: usize = 4096;
@@ -294,16 +312,16 @@ pub const TXN_AGE_MS_MAX: u64 = 60_000;
 pub const CONFLICTS_MAX: usize = TXN_OPS_MAX;
 
 /// Maximum size of a retained change set, counting keys, new values and [`CHANGE_OVERHEAD_BYTES`]
-/// per change: 6 MiB. This is enough for the writes of any transaction, or for all keys that expire
-/// in one entry. Even with the previous values included, the change set fits in an 8 MiB network
-/// frame. A larger change set is discarded, and the change log restarts after it. This can happen
-/// only if a transaction revokes several leases that are at their key limit.
-pub const CHANGE_SET_BYTES_MAX: usize = 6 << 20;
+/// per change: 8 MiB. This is enough for the writes of any transaction or call, or for all keys
+/// that expire in one entry. Even with the previous values included, the change set fits in one
+/// response. A larger change set is discarded, and the change log restarts after it. This can
+/// happen only if a transaction revokes several leases that are at their key limit.
+pub const CHANGE_SET_BYTES_MAX: usize = 8 << 20;
 
-/// Maximum total size of the previous values retained per revision. Large enough for one
-/// maximum-size value plus a few smaller ones. The limit is needed because a single transaction
-/// could delete a thousand maximum-size values.
-pub const VALUES_BEFORE_BYTES_MAX: usize = 3 << 19;
+/// Maximum total size of the previous values retained per revision. Large enough to delete whatever
+/// one call can write, or 2,000 rows of 1 KiB with their index entries. The limit is needed because
+/// a single call could delete thousands of maximum-size values.
+pub const VALUES_BEFORE_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum size, in bytes, of the arguments that the change log retains so that a call can be
 /// replayed. Arguments do not count toward the size of the change log.
@@ -352,8 +370,8 @@ pub const CATALOG_BYTES_MAX: usize = 4 << 20;
 /// limit, the oldest components are dropped from the history.
 pub const ALIAS_BYTES_MAX: usize = 256 << 10;
 
-/// Maximum encoded size of a log entry. Large enough for a transaction or a component, plus
-/// framing.
+/// Maximum encoded size of the log entry for a client's request. Large enough for a transaction or
+/// a component, plus framing.
 pub const ENTRY_BYTES_MAX: usize = 6 << 20;
 
 /// Maximum number of operations in a request batch or a Raft proposal. All replies to a batch are
@@ -435,7 +453,28 @@ const _: () = assert!(
     (EXPIRE_KEYS_MAX + LEASE_KEYS_MAX) * (KEY_BYTES_MAX + CHANGE_OVERHEAD_BYTES)
         <= CHANGE_SET_BYTES_MAX
 );
-const _: () = assert!(VALUE_BYTES_MAX <= VALUES_BEFORE_BYTES_MAX);
+const _: () = assert!(TXN_BYTES_MAX <= VALUES_BEFORE_BYTES_MAX);
+const _: () = assert!(
+    TXN_BYTES_MAX + KEY_BYTES_MAX + VALUE_BYTES_MAX + CALL_CHANGES_MAX * CHANGE_OVERHEAD_BYTES
+        <= CHANGE_SET_BYTES_MAX
+);
+// A prepare also has the caller's conditions or the record of a timer, and a header and descriptor
+// keys of less than 64 KiB. Encoding adds at most 20 bytes to a write, and 28 to a read.
+const _: () = assert!(
+    CALL_COMMIT_BYTES_MAX
+        + READS_BYTES_MAX
+        + (64 << 10)
+        + CALL_CHANGES_MAX * 20
+        + (CALL_READS_MAX + TXN_OPS_MAX) * 28
+        <= PREPARE_BYTES_MAX
+);
+// A tenant's share must hold the largest prepare, and its locks, which repeat the keys.
+const _: () = assert!(2 * PREPARE_BYTES_MAX <= PREPARED_BYTES_MAX / SHARE_DIVISOR);
+const _: () = assert!(TXN_BYTES_MAX <= CALL_COMMIT_BYTES_MAX);
+const _: () = assert!(CALL_READ_KEYS_BYTES_MAX <= CALL_COMMIT_BYTES_MAX);
+const _: () = assert!(2 * CALL_WRITES_MAX <= CALL_READS_MAX, "a call may get and delete each key");
+const _: () = assert!(CALL_WRITES_MAX < TOMBSTONES_MAX, "one call must not expire all range reads");
+const _: () = assert!(CALL_WRITES_MAX <= LEASES_MAX / SHARE_DIVISOR, "each write may have a TTL");
 const _: () =
     assert!(BATCH_OPERATIONS_MAX <= u8::MAX as usize, "the batch length must fit in one byte");
 const _: () = assert!(VALS_BYTES_MAX + 4096 <= ENTRY_BYTES_MAX);

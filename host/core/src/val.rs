@@ -10,7 +10,7 @@
 //! lists have a LEB128 length prefix. Values do not carry their record type; see
 //! [`crate::function::Type`]. A decimal is three integers: twice its scale, plus 1 if it is
 //! negative, and the high 32 and low 64 bits of its magnitude. A timestamp is signed microseconds
-//! since 1970, and a UUID is 16 bytes.
+//! since 1970, and a UUID is 16 bytes. A date is the number of its day, where 0001-01-01 is day 1.
 
 mod value;
 mod into_val;

@@ -32,6 +32,16 @@ pub trait View {
         Ok(())
     }
 
+    /// Like [`Self::prefetch`], for the first records of ranges that are about to be scanned.
+    fn prefetch_ranges(&self, _ranges: &[KeyRange], _reverse: bool) -> Result<(), HostError> {
+        Ok(())
+    }
+
+    /// Returns true if a read may have to wait for another node, so that hints are useful.
+    fn is_distributed(&self) -> bool {
+        false
+    }
+
     /// Calls `visit` with the records of `range`, ordered by key (or in reverse), until `visit`
     /// returns false or the range ends. The scan does not buffer records; the caller limits its
     /// cost by stopping early.
@@ -41,6 +51,16 @@ pub trait View {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError>;
+
+    /// Like [`Self::scan`], without the cost of reading the values.
+    fn scan_keys(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), HostError> {
+        self.scan(range, reverse, &mut |key, _| visit(key))
+    }
 
     /// Like [`Self::scan`], but also visits the records that a reshard has hidden.
     fn scan_stored(

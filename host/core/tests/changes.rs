@@ -68,20 +68,24 @@ fn oversized_previous_values_are_not_retained() {
     // expects every value to be retained.
     shard.transact(vec![], (0..300).map(|number| set(&number.to_string(), "1")).collect());
     let large = || value_of(vec![7; VALUE_BYTES_MAX]);
-    for name in ["a", "b"] {
-        shard.transact(vec![], vec![WriteOp::set(key(name), large())]);
-    }
+    let names = ["a", "b", "c", "d", "e"];
+    let fill = |shard: &mut Shard| {
+        for name in names {
+            shard.transact(vec![], vec![WriteOp::set(key(name), large())]);
+        }
+    };
     let kept = |shard: &Shard| {
         let last = changes(shard).pop().unwrap();
         let had = last.changes.iter().map(|change| change.before.as_ref().unwrap().value.is_some());
         had.collect::<Vec<_>>()
     };
-    shard.transact(vec![], vec![delete("a")]);
-    assert_eq!(kept(&shard), [true]);
-    shard.transact(vec![], vec![WriteOp::set(key("a"), large())]);
-    // The request is small, but it deletes two maximum-size values.
-    shard.transact(vec![], vec![delete("a"), delete("b")]);
-    assert_eq!(kept(&shard), [false, false]);
+    fill(&mut shard);
+    shard.transact(vec![], names.into_iter().take(4).map(delete).collect());
+    assert_eq!(kept(&shard), [true; 4]);
+    fill(&mut shard);
+    // The request is small, but it deletes five maximum-size values.
+    shard.transact(vec![], names.map(delete).into());
+    assert_eq!(kept(&shard), [false; 5]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use aspen_core::limits::{VAL_DEPTH_MAX, VALS_BYTES_MAX};
 use aspen_core::val::{Val, ValError, decode_vals, encode_vals};
 use bytes::Bytes;
+use chrono::NaiveDate;
 
 fn samples() -> Vec<Val> {
     let text = |text: &str| text.to_string();
@@ -89,6 +90,16 @@ fn attacks_on_the_decoder_fail_cheaply() {
     check(vec![], ValError::Short);
     check([vec![1, 0x81, 0x80, 4], [1, 1].repeat(65_537)].concat(), ValError::Many);
     check(vec![0; VALS_BYTES_MAX + 1], ValError::Large { bytes: VALS_BYTES_MAX + 1 });
+}
+
+#[test]
+fn date_is_encoded_only_in_the_years_1_to_9999() {
+    let date = |year| Val::from(NaiveDate::from_ymd_opt(year, 1, 1).unwrap());
+    assert_eq!(encode_vals(&[date(1)]).unwrap(), [1, 1, 26, 1][..]);
+    assert_eq!(decode_vals(&encode_vals(&[date(9999)]).unwrap()), Ok(vec![date(9999)]));
+    assert_eq!(encode_vals(&[date(0)]), Err(ValError::Date));
+    assert_eq!(encode_vals(&[date(10_000)]), Err(ValError::Date));
+    assert_eq!(decode_vals(&vec![1, 1, 26, 0].into()), Err(ValError::Malformed));
 }
 
 #[test]

@@ -291,6 +291,7 @@ impl Call<'_> {
             end,
             fuel: Fuel::new(fuel),
             writes,
+            read_key_bytes: data.reads.key_bytes(),
             log,
             cause,
             observed: data.observed,

@@ -5,7 +5,7 @@
 
 use crate::guest::{FUEL_LIMIT, Shard, assert_fault, plain, returned, typed, with_store};
 use aspen_core::function::{CallEnd, CallResult, GuestFault};
-use aspen_core::limits::TXN_OPS_MAX;
+use aspen_core::limits::CALL_WRITES_MAX;
 use aspen_core::placement::ShardRouter;
 use aspen_core::val::Val;
 use bytes::Bytes;
@@ -211,10 +211,10 @@ fn functions_call_writes_a_bounded_number_of_keys() {
         );
         run(&with_store(&body))
     };
-    let most = puts(TXN_OPS_MAX);
+    let most = puts(CALL_WRITES_MAX);
     assert_eq!(most.end, returned(&[Val::U64(1)]));
-    assert_eq!(most.writes.len(), TXN_OPS_MAX);
-    assert_fault(&puts(TXN_OPS_MAX + 1), GuestFault::TooManyWrites);
+    assert_eq!(most.writes.len(), CALL_WRITES_MAX);
+    assert_fault(&puts(CALL_WRITES_MAX + 1), GuestFault::TooManyWrites);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! scope: nulls, and the range of a value, which building the row checks.
 
 use aspen_tables::TableError;
-use aspen_tables::scalar::{parse_decimal, parse_timestamp};
+use aspen_tables::scalar::{parse_date, parse_decimal, parse_timestamp};
 use aspen_tables::types::Type;
 use aspen_tables::value::Value;
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -32,6 +32,7 @@ impl CellParser {
             Type::Bool => boolean(text),
             Type::Bytes => self.bytes(text),
             Type::Decimal(_) => return parse_decimal(text).map(Value::from),
+            Type::Date => return parse_date(text).map(Value::from),
             Type::Timestamp => return self.timestamp(text),
             Type::Enum(cases) => similar(cases.iter().map(|it| &**it), text).map(Value::from),
             _ if ty.integers().is_some() => text.parse().ok().map(Value::Integer),
@@ -241,6 +242,13 @@ mod tests {
             (json!("bytes"), r"\x00fF", r#""00ff""#),
             (json!("bytes"), "X'00FF'", r#""00ff""#),
             (json!("bytes"), r#"b"\x00'a\n""#, r#""0027610a""#),
+            (json!("date"), "2030-01-31", r#""2030-01-31""#),
+            (json!({"list": "date"}), "{0001-01-01,9999-12-31}", r#"["0001-01-01","9999-12-31"]"#),
+            (
+                json!({"decimal": [28, 2]}),
+                "-12345678901234567890123456.7",
+                r#""-12345678901234567890123456.70""#,
+            ),
             (json!("timestamp"), "2030-01-31", r#""2030-01-31T00:00:00Z""#),
             (json!("timestamp"), "2030-01-31 08:00:00.5", r#""2030-01-31T08:00:00.500Z""#),
             (json!({"enum": ["InReview", "Done"]}), "in_review", r#""InReview""#),
@@ -270,6 +278,10 @@ mod tests {
             (json!("s64"), "9007199254740993.0"),
             (json!("bytes"), r"b'\u0100'"),
             (json!("timestamp"), "1700000000"),
+            (json!("date"), "2030-01-31 08:00:00"),
+            (json!("date"), "0044-03-15 BC"),
+            (json!("date"), "infinity"),
+            (json!({"decimal": [28, 2]}), "123456789012345678901234567"),
             (json!({"enum": ["a_b", "AB"]}), "ab"),
             (json!({"list": "string"}), "['a' ... 'z']"),
             (json!({"list": "string"}), "{'a', 'b'}"),

@@ -67,9 +67,13 @@ fn claims<'a>(row: &Row<'a>, mode: ImportMode) -> Result<Vec<Claim<'a>>, TableEr
     if mode == ImportMode::Insert {
         claims.push((layout::row_key(row)?, None));
     }
+    layout::check_list_entries(row.list_entries())?;
     for entry in &row.table.indexes {
-        let key = layout::entry_key(row, entry)?.filter(|_| entry.index.kind == IndexKind::Unique);
-        claims.extend(key.map(|key| (key, Some(&entry.index))));
+        // The keys of any index may be too long.
+        let keys = layout::entry_keys(row, entry)?;
+        if entry.index.kind == IndexKind::Unique {
+            claims.extend(keys.into_iter().map(|key| (key, Some(&entry.index))));
+        }
     }
     Ok(claims)
 }

@@ -34,6 +34,7 @@ pub fn csv_row(fields: &[Field], row: &Value) -> String {
                 | Type::F32
                 | Type::F64
                 | Type::Decimal(_)
+                | Type::Date
                 | Type::Timestamp
                 | Type::Uuid,
                 it,

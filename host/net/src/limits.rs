@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use aspen_core::limits::{BATCH_READERS_MAX, RESULTS_BYTES_MAX};
+use aspen_core::limits::{
+    BATCH_READERS_MAX, CHANGE_SET_BYTES_MAX, PREPARE_BYTES_MAX, RESULTS_BYTES_MAX,
+    VALUES_BEFORE_BYTES_MAX,
+};
 
 // Wire limits.
 
@@ -128,6 +131,9 @@ pub const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
 const _: () = assert!(FRAME_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(BODY_BYTES_MAX <= REPLY_BYTES_MAX && BODY_BYTES_MAX <= STREAM_BYTES_MAX);
+const _: () = assert!(PREPARE_BYTES_MAX + 4096 <= BODY_BYTES_MAX);
+// The factor allows for the encoding, which can exceed the overhead that a change is counted with.
+const _: () = assert!(2 * (CHANGE_SET_BYTES_MAX + VALUES_BEFORE_BYTES_MAX) <= REPLY_BYTES_MAX);
 const _: () = assert!(STREAM_BYTES_MAX <= u32::MAX as usize, "semaphore permits must fit in a u32");
 const _: () = assert!(HELLO_BYTES_MAX <= UNADMITTED_WINDOW_BYTES as usize);
 const _: () = assert!(KEEP_ALIVE_INTERVAL.as_millis() * 3 < IDLE_TIMEOUT.as_millis());

@@ -17,6 +17,7 @@ mod runner;
 mod scheduler;
 mod seeds;
 mod shard_reads;
+mod snapshot_view;
 
 pub use compile_ahead::{compile, compile_everywhere, staged};
 pub use components::{

@@ -86,7 +86,8 @@ listed! {
         Timers,
         IdempotencyKeys,
         Consumers,
-        /// A table with local, global, unique and aggregate indexes. Some seeds replicate it.
+        /// A table with local, global, table-wide, unique, list and aggregate indexes. Some seeds
+        /// replicate it.
         Tables,
         Components,
         Quotas,

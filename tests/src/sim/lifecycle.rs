@@ -11,6 +11,7 @@
 //! |---|---|
 //! | the data is what the model allows, also after a restore or a recovery | `audit.rs` |
 //! | IDs are unique, changes arrive once, permissions hold, errors are known | `applications.rs` |
+//! | selections through the table's indexes return the rows that the model allows | `rows.rs` |
 //! | no node halts or panics, fills its disk, or exceeds its memory | `machines.rs` |
 //! | the runbooks end in a healthy cluster, on which every application proceeds | `runbook.rs` |
 //!
@@ -24,6 +25,7 @@ mod machines;
 mod model;
 mod operator;
 mod restore;
+mod rows;
 mod runbook;
 
 use std::collections::BTreeMap;

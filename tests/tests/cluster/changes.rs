@@ -289,12 +289,13 @@ async fn cluster_historical_read_fails_if_values_are_not_retained_or_exceed_the_
         .await
         .unwrap();
     let many = (0..65).map(|number| format!("many/{number}"));
+    let few = (0..5).map(|number| format!("few/{number}"));
     let mut at = None;
-    for key in many.clone().chain(["two/a".into(), "two/b".into()]) {
+    for key in many.clone().chain(few.clone()) {
         at = Some(ReadAt::Revision(client.put(key, vec![7; 1 << 20]).await.unwrap().revision));
     }
-    // One transaction deletes both keys.
-    client.transaction().delete("two/a").delete("two/b").commit().await.unwrap();
+    // One transaction deletes these five keys.
+    few.fold(client.transaction(), |all, key| all.delete(key)).commit().await.unwrap();
     for key in many {
         client.delete(key).await.unwrap();
     }
@@ -302,7 +303,7 @@ async fn cluster_historical_read_fails_if_values_are_not_retained_or_exceed_the_
         client.scan_all(KeyRange::prefix(prefix), ScanOptions::default().at(at.unwrap_or_default()))
     };
     for (prefix, words) in
-        [("two/", "the value of two/a was not retained"), ("many/", "more than 64 MiB of changes")]
+        [("few/", "the value of few/0 was not retained"), ("many/", "more than 64 MiB of changes")]
     {
         let error = scan(prefix).await.map(|items| items.len()).unwrap_err().to_string();
         assert!(error.contains(words), "{error}");

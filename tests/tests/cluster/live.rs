@@ -203,11 +203,22 @@ async fn snapshot_query_restarts_after_a_write_that_cannot_be_undone() {
     let store = aspen_node::open(directory.path()).await.unwrap();
     let client = store.client().clone();
     client.functions().upload("probe", component("probe")).await.unwrap();
-    let (args, large) = ([1u32.into(), false.into()], vec![0; 800 << 10]);
+    let (args, large) = ([1u32.into(), false.into()], vec![0; 900 << 10]);
     let count = |at| Box::pin(client.query_cross_shard("probe", "count", "k", &args, at));
-    let overwrite = || client.transaction().put("a", &large).put("b", &large).put("flight/0", "");
-    overwrite().commit().await.unwrap();
+    let overwrite = async || {
+        let mut all = client.transaction().put("flight/0", "");
+        for key in ["a", "b", "c", "d", "e"] {
+            client.put(key, &large).await.unwrap();
+            all = all.delete(key);
+        }
+        all.commit().await.unwrap();
+    };
+    overwrite().await;
     let earlier = ReadAt::Time(client.watermark(..).await.unwrap().time);
+    overwrite().await;
+    let error = count(earlier).await.unwrap_err();
+    assert!(matches!(error.reply(), Some(ErrorReply::ValueNotKept { .. })), "{error}");
+
     for steps in 1.. {
         let (mut query, mut polls) = (count(ReadAt::Latest), 0);
         let is_done = poll_fn(|context| {
@@ -221,10 +232,8 @@ async fn snapshot_query_restarts_after_a_write_that_cannot_be_undone() {
             assert!(steps > 2, "the query was not suspended after it took its snapshot");
             break;
         }
-        overwrite().commit().await.unwrap();
+        overwrite().await;
         assert_eq!(query.await.unwrap().value, Some(Val::U32(1)));
     }
-    let error = count(earlier).await.unwrap_err();
-    assert!(matches!(error.reply(), Some(ErrorReply::ValueNotKept { .. })), "{error}");
     store.close().await;
 }

@@ -2,8 +2,10 @@
 
 mod changes;
 mod dependents;
+mod large_calls;
 mod order;
 mod replicated;
+mod selections;
 mod snapshots;
 
 use aspen_client::tables::{ImportMode, ProblemKind, Query, Row, Schema};

@@ -365,7 +365,7 @@ async fn cluster_tenant_function_cannot_escape_its_key_scope_on_any_path() {
     cluster.stop().await;
 }
 
-/// The change log drops the old values of a revision that replaces more than 1.5 MiB.
+/// The change log drops the old values of a revision that replaces more than 4 MiB.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_tenant_that_deletes_large_values_does_not_fail_a_backup() {
     // A backup copies 16 shards at a time, so the last shard starts after the first progress
@@ -373,14 +373,15 @@ async fn cluster_tenant_that_deletes_large_values_does_not_fail_a_backup() {
     let cluster = Cluster::with_shards(1, 17, Timing::default()).await;
     let admin = cluster.client().await;
     let eve = tenant(&cluster, &admin, "eve", &["write"]).await.client;
-    let keys: Vec<String> = (0..200).map(|number| number.to_string()).collect();
+    let keys: Vec<String> = (0..300).map(|number| number.to_string()).collect();
     let is_last = |key: &&String| admin.router().shard(key.as_bytes()).get() == 16;
-    let large: Vec<&String> = keys.iter().filter(is_last).take(2).collect();
+    let large: Vec<&String> = keys.iter().filter(is_last).take(5).collect();
+    assert_eq!(large.len(), 5);
     for key in &keys {
         eve.put(key, vec![7; if large.contains(&key) { 1 << 20 } else { 1 }]).await.unwrap();
     }
     let delete = |_| {
-        let commit = eve.transaction().delete(large[0]).delete(large[1]).commit();
+        let commit = large.iter().fold(eve.transaction(), |all, key| all.delete(*key)).commit();
         let runtime = tokio::runtime::Handle::current();
         // Use another thread, so that the wait does not interfere with the backup's wake-ups.
         let _ = std::thread::scope(|scope| {

@@ -278,6 +278,11 @@ async fn check_selections(client: &Client, time: Timestamp) {
     assert_eq!(ids(second().rev().limit(200).all().await), Vec::from_iter((100..300).rev()));
     assert_eq!(ids(second().rev().limit(1).at(before).all().await), [300]);
     assert_eq!(ids(table.scan().eq(-1).range(3..=4).all().await), [3, 4]);
+    assert_eq!(ids(table.scan().any_of([7, -1]).any_of([9, 3]).all().await), [3, 9]);
+    assert_eq!(ids(second().skip(200).limit(2).all().await), [201, 202]);
+    assert_eq!(second().count().await.unwrap(), 299);
+    assert!(!second().skip(299).exists().await.unwrap());
+    assert_eq!(table.aspen().groups().await.unwrap().len(), 3);
     assert_eq!(table.get(-1, 300, before).await.unwrap().unwrap().unregistered, 9);
     assert_eq!(table.aspen().at(before).total().await.unwrap().count, 301);
     assert_eq!(ids(second().at(ReadAt::Snapshot).all().await), Vec::from_iter(1..300));

@@ -34,6 +34,7 @@ impl Functions for ScriptFunctions {
             end,
             fuel: Fuel::new(7),
             writes,
+            read_key_bytes: 0,
             log: vec![],
             cause: None,
             observed: Default::default(),

@@ -3,13 +3,16 @@
 use aspen_tables::descriptor::{Descriptor, TableState};
 use aspen_tables::guest::Operation;
 use aspen_tables::layout::{self, MARKERS, ROWS, SHADOWS};
+use aspen_tables::limits::INDEXES_MAX;
 use aspen_tables::row::Row;
-use aspen_tables::schema::{Index, IndexKind, Previous, Schema, field};
+use aspen_tables::schema::{Index, Previous, Schema, field};
 use aspen_tables::types::Type;
 use aspen_tables::value::Value;
 use aspen_tables::{TableError, TableErrorKind, evolve, shadow};
+use aspen_tests::tables::ITEM;
 
-use crate::table_model::world::{FIELDS_MIN, Job, PRICE, World};
+use crate::table_model::values::{FIELDS_MIN, PRICE};
+use crate::table_model::world::{Job, World, unique_indexes};
 
 impl World {
     /// Deploys another declaration of the current version, which may widen the price.
@@ -18,6 +21,13 @@ impl World {
         if self.below(4) == 0 {
             schema.fields[PRICE].ty = Type::Option(Type::S64.into());
         }
+        // The table keeps the indexes that the declaration omits.
+        let mut count = self.table.indexes.len();
+        schema.indexes.retain(|index| {
+            let is_registered = self.table.index(&index.name).is_ok();
+            count += usize::from(!is_registered);
+            is_registered || count <= INDEXES_MAX
+        });
         self.start(schema, 1);
     }
 
@@ -89,6 +99,7 @@ impl World {
         schema.fields[PRICE].ty = self.table.fields[PRICE].ty.clone();
         let is_valid = |it: &Index| it.fields.iter().all(|it| field(&schema.fields, it).is_ok());
         schema.indexes.retain(|index| is_valid(index) && self.below(3) == 0);
+        schema.indexes.truncate(INDEXES_MAX);
         schema
     }
 
@@ -120,7 +131,7 @@ impl World {
                 return self.fail(&job, &error);
             }
             if !is_first_pass {
-                self.keys.remove(&layout::sibling("t", MARKERS, key));
+                self.keys.remove(&layout::sibling(ITEM, MARKERS, key));
             }
         }
         let state = self.table.state;
@@ -186,11 +197,7 @@ impl World {
 
     /// Gives the model the schema `next`. Returns false if its rows violate that schema.
     fn change_model(&self, next: &Descriptor, job: Option<&Job>) -> bool {
-        let unique = |table: &Descriptor| -> Vec<Index> {
-            let all = table.indexes.iter().map(|it| it.index.clone());
-            all.filter(|index| index.kind == IndexKind::Unique).collect()
-        };
-        for old in unique(&self.table) {
+        for old in unique_indexes(&self.table) {
             self.change(&format!("DROP INDEX {}", old.name), &[]);
         }
         if let Some(Job { schema: Schema { previous: Some(previous), .. }, factor, .. }) = job {
@@ -203,17 +210,13 @@ impl World {
         let (min, max) = next.fields[PRICE].ty.required().integers().unwrap().into_inner();
         let outside = format!("SELECT id FROM t WHERE price NOT BETWEEN {min} AND {max}");
         self.query(&outside, &[]).is_empty()
-            && unique(next).iter().all(|Index { name, fields, global, .. }| {
-                let columns =
-                    format!("{}{}", if *global { "" } else { "tag, " }, fields.join(", "));
-                self.change(&format!("CREATE UNIQUE INDEX {name} ON t ({columns})"), &[]).is_some()
-            })
+            && unique_indexes(next).all(|index| self.create_unique(index))
     }
 
     /// Returns the keys of the rows that have a key in this part of the table.
     fn rows_with(&self, part: &str) -> Vec<Vec<u8>> {
-        let keys = self.keys.keys().filter(|key| key.starts_with(&layout::prefix("t", part)));
-        keys.map(|key| layout::sibling("t", ROWS, key)).collect()
+        let keys = self.keys.keys().filter(|key| key.starts_with(&layout::prefix(ITEM, part)));
+        keys.map(|key| layout::sibling(ITEM, ROWS, key)).collect()
     }
 
     fn switch(&mut self, next: Descriptor) {
@@ -226,6 +229,6 @@ impl World {
     }
 
     fn store(&mut self, next: Descriptor) {
-        self.table = Descriptor::decode("t", &next.encode()).unwrap().into();
+        self.table = Descriptor::decode(ITEM, &next.encode()).unwrap().into();
     }
 }

@@ -1,4 +1,4 @@
-//! The table under test, its model in SQLite, and the values and schemas to choose from.
+//! The table under test, and its model in SQLite.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,37 +9,22 @@ use aspen_tables::descriptor::Descriptor;
 use aspen_tables::guest::{self, Operation};
 use aspen_tables::layout::Cell;
 use aspen_tables::scans::Scans;
-use aspen_tables::schema::Schema;
+use aspen_tables::schema::{Index, IndexKind, Schema};
 use aspen_tables::store::{CallStore, Page, Store};
 use aspen_tables::value::Value;
 use aspen_tests::history::Choices;
 use rusqlite::types::Value as Sql;
 use rusqlite::{Connection, ErrorCode, params_from_iter};
 
-/// Every field and index. A declaration has a prefix of the fields and some of the indexes.
-const SCHEMA: &str = r#"{"name": "t", "version": 1, "key": ["tag", "id"], "fields": [
-    {"name": "tag", "type": "string"}, {"name": "id", "type": "s64"},
-    {"name": "price", "type": {"option": "s32"}}, {"name": "name", "type": {"option": "string"}},
-    {"name": "score", "type": {"option": "f64"}}, {"name": "data", "type": {"option": "bytes"}},
-    {"name": "size", "type": "u16", "default": 7}, {"name": "flag", "type": "bool", "default": true}
-], "indexes": [
-    {"name": "a", "kind": "index", "fields": ["name", "score"]},
-    {"name": "b", "kind": "index", "fields": ["score", "price"], "descending": ["score", "price"]},
-    {"name": "c", "kind": "index", "fields": ["name", "id"], "descending": ["id"], "global": true},
-    {"name": "d", "kind": "index", "fields": ["flag", "data"], "global": true},
-    {"name": "e", "kind": "unique", "fields": ["price", "name"], "descending": ["price"]},
-    {"name": "f", "kind": "unique", "fields": ["score", "data"], "global": true},
-    {"name": "g", "kind": "unique", "fields": ["score"]},
-    {"name": "h", "kind": "count", "fields": ["name", "data"]},
-    {"name": "i", "kind": {"sum": "price"}, "fields": []},
-    {"name": "j", "kind": {"sum": "price"}, "fields": ["size", "score"], "global": true},
-    {"name": "k", "kind": {"sum": "size"}, "fields": ["size"], "descending": ["size"]}
-]}"#;
+use crate::table_model::remote::Remote;
+use crate::table_model::values::{self, LABELS, Rows, to_sql};
 
-/// Number of fields that every declaration has.
-pub const FIELDS_MIN: usize = 5;
-/// The position of the field that migrations change.
-pub const PRICE: usize = 2;
+/// The model of the table, and a view that has each row once for each distinct label.
+const MODEL: &str = "
+    CREATE TABLE t (tag, id, price, name, score, labels, level, day, amount, data, size DEFAULT 7,
+        flag DEFAULT 1, PRIMARY KEY (tag, id));
+    CREATE TABLE known (label);
+    CREATE VIEW elements AS SELECT * FROM t JOIN known ON instr(labels, '<' || hex(label) || '>');";
 
 /// A change that is copying rows.
 pub struct Job {
@@ -62,32 +47,35 @@ pub struct World {
     /// True if a migration of the current version has failed.
     pub has_failed: bool,
     pub scans: Scans,
+    /// If set, the table is on a cluster instead of in `keys`.
+    pub remote: Option<Remote>,
     model: Connection,
 }
 
 impl World {
-    pub fn new() -> Self {
-        let full = Schema::parse(SCHEMA.as_bytes()).unwrap();
-        let (fields, indexes) = (full.fields[..FIELDS_MIN].into(), full.indexes[..3].into());
-        let first = Schema { fields, indexes, ..full.clone() };
+    pub fn new(first: Schema) -> Self {
         let model = Connection::open_in_memory().unwrap();
-        let create = "CREATE TABLE t (tag, id, price, name, score, data, size DEFAULT 7,
-            flag DEFAULT 1, PRIMARY KEY (tag, id))";
-        model.execute_batch(create).unwrap();
-        let (table, (keys, reached)) = (Descriptor::new(&first, 1).into(), Default::default());
-        let (choices, declarations) = (Choices::new(0), vec![first]);
-        Self {
-            choices,
-            full,
-            declarations,
-            table,
-            keys,
-            reached,
+        model.execute_batch(MODEL).unwrap();
+        let world = Self {
+            choices: Choices::new(0),
+            full: values::full_schema(),
+            table: Descriptor::new(&first, 1).into(),
+            declarations: vec![first],
+            keys: BTreeMap::new(),
+            reached: BTreeSet::new(),
             job: None,
             has_failed: false,
             scans: Scans::default(),
+            remote: None,
             model,
+        };
+        for label in LABELS {
+            world.change("INSERT INTO known VALUES (?)", &[label.into()]);
         }
+        for index in unique_indexes(&world.table) {
+            assert!(world.create_unique(index));
+        }
+        world
     }
 
     pub fn below(&mut self, limit: usize) -> usize {
@@ -95,7 +83,7 @@ impl World {
     }
 
     pub fn pick<T: Clone>(&mut self, items: &[T]) -> T {
-        items[self.below(items.len())].clone()
+        values::pick(&mut self.choices, items)
     }
 
     pub fn declaration(&mut self) -> Schema {
@@ -103,24 +91,13 @@ impl World {
         self.declarations[at].clone()
     }
 
-    /// Picks a value other than null. The values are few, and at the edges of the key encoding.
     pub fn value(&mut self, field: &str) -> Value {
-        let (infinity, nan) = (f64::INFINITY, f64::NAN);
-        match field {
-            "tag" => self.pick(&["a", "a{"]).into(),
-            "id" => self.pick(&[i64::MIN, -256, -255, -1, 0, 1, 255, 256, i64::MAX]).into(),
-            "price" => self.pick(&[-255, -1, 0, 1, 2, 256]).into(),
-            "name" => self.pick(&["", "a", "a\0", "a\0b", "}", "%7D"]).into(),
-            "score" => self.pick(&[-infinity, -1.5, -0.0, 0.0, 5e-324, infinity, nan, -nan]).into(),
-            "data" => Value::Bytes(self.pick(&[vec![], vec![0], vec![0, 255], vec![255]])),
-            "size" => self.pick(&[0, 7, 125, u16::MAX]).into(),
-            _ => self.pick(&[false, true]).into(),
-        }
+        values::value(&mut self.choices, field)
     }
 
     pub fn value_or_null(&mut self, field: &str) -> Value {
-        let is_optional = ["price", "name", "score", "data"].contains(&field);
-        if is_optional && self.below(4) == 0 { Value::Null } else { self.value(field) }
+        let is_null = values::is_optional(field) && self.below(4) == 0;
+        if is_null { Value::Null } else { self.value(field) }
     }
 
     pub fn reach(&mut self, situation: &'static str, is_reached: bool) {
@@ -133,6 +110,9 @@ impl World {
         operation: Operation,
         input: &[Value],
     ) -> Result<Value, TableError> {
+        if let Some(remote) = &mut self.remote {
+            return remote.execute(operation, input);
+        }
         self.table.admit(schema).unwrap();
         let mut scans = std::mem::take(&mut self.scans);
         let output = guest::execute(
@@ -155,27 +135,29 @@ impl World {
         }
     }
 
-    pub fn query(&self, query: &str, values: &[Value]) -> Vec<Vec<Sql>> {
+    pub fn query(&self, query: &str, values: &[Value]) -> Rows {
         let mut statement = self.model.prepare(query).unwrap();
         let (columns, values) = (statement.column_count(), params_from_iter(to_sql(values)));
         let rows = statement.query_map(values, |row| (0..columns).map(|at| row.get(at)).collect());
         rows.unwrap().map(Result::unwrap).collect()
     }
+
+    /// Deletes a row that a query of the model has returned.
+    pub fn delete_from_model(&self, row: &[Sql]) {
+        let key = params_from_iter(&row[..2]);
+        assert_eq!(self.model.execute("DELETE FROM t WHERE tag = ? AND id = ?", key).unwrap(), 1);
+    }
+
+    /// Adds a unique index to the model. Returns false if its rows have duplicates.
+    pub fn create_unique(&self, index: &Index) -> bool {
+        let Index { name, fields, global, .. } = index;
+        let columns = format!("{}{}", if *global { "" } else { "tag, " }, fields.join(", "));
+        self.change(&format!("CREATE UNIQUE INDEX {name} ON t ({columns})"), &[]).is_some()
+    }
 }
 
-pub fn to_sql(values: &[Value]) -> Vec<Sql> {
-    let convert = |value| match value {
-        Value::Null => Sql::Null,
-        Value::Bool(value) => value.into(),
-        Value::Integer(number) => Sql::Integer(number.try_into().unwrap()),
-        // SQLite has no NaN, but it sorts text after all numbers.
-        Value::Float(number) if number.is_nan() => Sql::Text("NaN".into()),
-        Value::Float(number) => number.into(),
-        Value::Text(text) => text.into(),
-        Value::Bytes(bytes) => bytes.into(),
-        other => panic!("{other} is not a scalar"),
-    };
-    values.iter().cloned().map(convert).collect()
+pub fn unique_indexes(table: &Descriptor) -> impl Iterator<Item = &Index> {
+    table.indexes.iter().map(|entry| &entry.index).filter(|index| index.kind == IndexKind::Unique)
 }
 
 impl Store for World {

@@ -10,9 +10,12 @@ use crate::values::{self, Ctx, Object, Value, add_functions};
 wit_bindgen::generate!({ world: "imports", path: "../../../wit" });
 
 /// The operations on tables, by their numbers in WIT.
-const OPERATIONS: [tables::Operation; 9] = {
-    use tables::Operation::{Delete, Get, GetMany, Insert, NextId, Scan, Total, Update, Upsert};
-    [Get, Insert, Update, Upsert, Delete, Scan, Total, NextId, GetMany]
+const OPERATIONS: [tables::Operation; 13] = {
+    use tables::Operation::*;
+    [
+        Get, Insert, Update, Upsert, Delete, Scan, Total, NextId, GetMany, Count, Groups,
+        DeleteMany, Patch,
+    ]
 };
 
 /// Wraps a function that throws at build time, when there is no host.
@@ -84,7 +87,7 @@ pub fn bytes_of(value: &Value) -> Result<Vec<u8>> {
 }
 
 /// Decodes the output as the type with this number, if there is one. Throws `{ rejected, message }`
-/// for a `table-error`.
+/// for a `table-error`, with `index` and `fields` for a duplicate.
 fn execute(
     ctx: &Ctx,
     table: &Value,
@@ -93,15 +96,22 @@ fn execute(
     output: Option<usize>,
 ) -> Result<Option<Value>> {
     let table = values::as_text(table).ok_or_else(|| Error::new_from_js("value", "table name"))?;
-    let (kind, message) = match tables::execute(table.as_str(), operation, &bytes_of(input)?) {
+    let error = match tables::execute(table.as_str(), operation, &bytes_of(input)?) {
         Ok(bytes) => {
             return output.map(|ty| rows::decode(ctx, compiled(ty), &mut &*bytes)).transpose();
         }
-        Err(tables::TableError::Invalid(message)) => ("invalid", message),
-        Err(tables::TableError::Duplicate(message)) => ("duplicate", message),
-        Err(tables::TableError::NotFound(message)) => ("not-found", message),
+        Err(error) => error,
     };
     let rejection = Object::new(ctx.clone())?;
+    let (kind, message) = match error {
+        tables::TableError::Invalid(message) => ("invalid", message),
+        tables::TableError::NotFound(message) => ("not-found", message),
+        tables::TableError::Duplicate(violation) => {
+            rejection.set("index", violation.index)?;
+            rejection.set("fields", violation.fields)?;
+            ("duplicate", violation.message)
+        }
+    };
     rejection.set("rejected", kind)?;
     rejection.set("message", message)?;
     Err(ctx.throw(rejection.into_value()))

@@ -186,7 +186,7 @@ impl Kind {
             "f32" => Kind::F32,
             "f64" => Kind::F64,
             "char" => Kind::Char,
-            "string" => Kind::String,
+            "string" | "date" => Kind::String,
             "bytes" => Kind::Bytes,
             "decimal" => Kind::Decimal,
             "uuid" => Kind::Uuid,

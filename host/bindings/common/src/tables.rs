@@ -6,9 +6,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use aspen_client::tables::{
-    Descriptor, FieldValue, Query, Row, RowCursor, Schema, Selection, Tables, Total, Type,
+    Descriptor, FieldValue, Group, Query, Row, RowCursor, Schema, Selection, Tables, Total, Type,
 };
-use aspen_client::typed::{Column, Decimal, Timestamp, Uuid};
+use aspen_client::typed::{Column, Date, Decimal, Timestamp, Uuid};
 use aspen_client::{Client, Error, ErrorKind, ReadAt, Snapshot};
 
 use crate::arguments::{invalid, watch_from};
@@ -47,6 +47,7 @@ pub enum Datum {
     Wide(i128),
     Float(f64),
     Decimal(Decimal),
+    Date(Date),
     Timestamp(Timestamp),
     Uuid(Uuid),
     Text(String),
@@ -100,6 +101,17 @@ impl Table {
     /// Returns a count and a sum.
     pub async fn total(&self, query: Query, at: ReadAt) -> Result<Total, Error> {
         self.tables().total(&self.name, &query, at).await
+    }
+
+    /// Returns the number of rows that a scan would return.
+    pub async fn count(&self, query: Query, at: ReadAt) -> Result<usize, Error> {
+        self.tables().count(&self.name, &query, at).await
+    }
+
+    /// Returns a list of records with the `key`, `count` and `sum` of each group.
+    pub async fn groups(&self, query: Query, at: ReadAt) -> Result<Datum, Error> {
+        let groups = self.tables().groups(&self.name, &query, at).await?;
+        Ok(Datum::List(groups.into_iter().map(Datum::group).collect()))
     }
 
     /// Watches a range of the primary key.
@@ -181,6 +193,17 @@ impl Datum {
         Datum::Record(entries.into_iter().enumerate().map(field).collect())
     }
 
+    fn group(Group { mut key, count, sum }: Group) -> Datum {
+        let types = std::mem::take(&mut key.types);
+        let values = key.into_values().into_iter().zip(&types);
+        let key = values.map(|(value, ty)| Datum::new(value, Some(ty))).collect();
+        Datum::Record(vec![
+            ("key".into(), Datum::Tuple(key)),
+            ("count".into(), Datum::Narrow(count as i64)),
+            ("sum".into(), Datum::new(sum, None)),
+        ])
+    }
+
     /// Converts a value. A sum has no type.
     pub fn new(value: FieldValue, ty: Option<&Type>) -> Datum {
         match (value, ty.map(Type::required)) {
@@ -191,6 +214,7 @@ impl Datum {
             (FieldValue::Float(number), _) => Self::Float(number),
             (FieldValue::Text(case), Some(Type::Variant(_))) => Self::Case(case, None),
             (FieldValue::Decimal(number), _) => Self::Decimal(number),
+            (FieldValue::Date(date), _) => Self::Date(date),
             (FieldValue::Timestamp(time), _) => Self::Timestamp(time),
             (FieldValue::Uuid(id), _) => Self::Uuid(id),
             (list, Some(Type::List(ty))) if **ty == Type::U8 => {

@@ -12,7 +12,8 @@ import { typeError } from './arguments.js';
 /** @type {Map<string, (value: any) => unknown>} */
 const READERS = new Map();
 READERS.set('$integer', BigInt).set('$timestamp', BigInt).set('$float', Number);
-READERS.set('$decimal', String).set('$uuid', String).set('$tuple', untag);
+READERS.set('$decimal', String).set('$uuid', String).set('$date', String);
+READERS.set('$tuple', untag);
 READERS.set('$bytes', (hex) => Buffer.from(hex, 'hex'));
 READERS.set('$set', (items) => new Set(untag(items)));
 READERS.set('$undefined', () => undefined);

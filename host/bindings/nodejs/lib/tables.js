@@ -4,12 +4,13 @@
  * @module
  */
 import { binary, checkNoMore, checkOptions, isObject, limitOf } from './arguments.js';
-import { readAtOf, startOf, typeError } from './arguments.js';
+import { natural, readAtOf, startOf, typeError } from './arguments.js';
 import { run } from './native.js';
 import { Feed, paginate } from './streams.js';
 import { camels } from './values.js';
 
-/** @import { Abortable, Conditions, ReadAt, RowChange, Total, WatchOptions } from './types.js' */
+/** @import { Abortable, Conditions, Group, ReadAt, RowChange } from './types.js' */
+/** @import { Total, WatchOptions } from './types.js' */
 
 /**
  * The rows of a table, in the order of an index or of the primary key.
@@ -29,20 +30,53 @@ export class Index {
   }
 
   /**
-   * Iterates over the selected rows.
+   * Iterates over the selected rows. The first `skip` are omitted, and only their keys are read.
    *
    * @param {Conditions<K> | []} [conditions]
-   * @param {Abortable & { limit?: number, reverse?: boolean, at?: ReadAt }} [options]
+   * @param {Abortable & { limit?: number, skip?: number, reverse?: boolean,
+   *   at?: ReadAt }} [options]
    * @param {[]} extra
    * @returns {AsyncGenerator<R, void, void>}
    */
   async *scan(conditions = [], options = {}, ...extra) {
-    checkOptions('scan', options, ['limit', 'reverse', 'at', 'signal'], extra);
-    const { limit, reverse, at, signal } = options;
-    const selection = { ...selectionOf(conditions, this.#name), limit: limitOf(limit), reverse };
+    checkOptions('scan', options, ['limit', 'skip', 'reverse', 'at', 'signal'], extra);
+    const { limit, skip = 0, reverse, at, signal } = options;
+    const selection = {
+      ...selectionOf(conditions, this.#name),
+      limit: limitOf(limit),
+      skip: natural(skip, 'skip', 2 ** 32 - 1),
+      reverse,
+    };
     for await (const row of paginate(signal, () => this.inner.scan(selection, readAtOf(at)))) {
       yield fromNative(row.value);
     }
+  }
+
+  /**
+   * Counts up to `limit` selected rows in one snapshot, by reading only their keys.
+   *
+   * @param {Conditions<K> | []} [conditions]
+   * @param {Abortable & { limit?: number, at?: ReadAt }} [options]
+   * @param {[]} extra
+   * @returns {Promise<number>}
+   */
+  async count(conditions = [], options = {}, ...extra) {
+    const { limit, at, signal } = checkOptions('count', options, ['limit', 'at', 'signal'], extra);
+    const selection = { ...selectionOf(conditions, this.#name), limit: limitOf(limit) };
+    return run(signal, (abort) => this.inner.count(selection, readAtOf(at), abort));
+  }
+
+  /**
+   * Returns whether any row is selected.
+   *
+   * @param {Conditions<K> | []} [conditions]
+   * @param {Abortable & { at?: ReadAt }} [options]
+   * @param {[]} extra
+   * @returns {Promise<boolean>}
+   */
+  async exists(conditions = [], options = {}, ...extra) {
+    const { at, signal } = checkOptions('exists', options, ['at', 'signal'], extra);
+    return (await this.count(conditions, { limit: 1, at, signal })) > 0;
   }
 }
 
@@ -103,6 +137,24 @@ export class Table extends Index {
   }
 
   /**
+   * Returns up to 10,000 selected groups of the count or sum `name`, in its order.
+   *
+   * @template {keyof T & string} N
+   * @param {N} name
+   * @param {Conditions<T[N]> | []} [conditions]
+   * @param {Abortable & { at?: ReadAt }} [options]
+   * @param {[]} extra
+   * @returns {Promise<Group<T[N]>[]>}
+   */
+  async groups(name, conditions = [], options = {}, ...extra) {
+    const { at, signal } = checkOptions('groups', options, ['at', 'signal'], extra);
+    const groups = await run(signal, (abort) =>
+      this.inner.groups(selectionOf(conditions, name), readAtOf(at), abort),
+    );
+    return fromNative(groups);
+  }
+
+  /**
    * Watches a range of the primary key.
    *
    * @param {Conditions<K> | []} [conditions]
@@ -146,8 +198,18 @@ export class RowWatch extends Feed {
 function selectionOf(conditions, index) {
   if (!Array.isArray(conditions)) return typeError(conditions, 'an array', 'conditions');
   const [equal, names] = [[...conditions], ['gt', 'gte', 'lt', 'lte']];
-  const range = isObject(equal.at(-1)) ? checkOptions('range', equal.pop(), names, []) : {};
-  return { index, equal: equal.map(scalar), bounds: names.map((name) => scalar(range[name])) };
+  const last = equal.at(-1);
+  const isRange = isObject(last) && !('in' in last);
+  const range = isRange ? checkOptions('range', equal.pop(), names, []) : {};
+  return { index, equal: equal.map(condition), bounds: names.map((name) => scalar(range[name])) };
+}
+
+/** Converts a value, or `{ in: values }`. @param {unknown} value */
+function condition(value) {
+  if (!isObject(value) || !('in' in value)) return { values: [scalar(value)], isAnyOf: false };
+  const values = checkOptions('condition', value, ['in'], []).in;
+  if (!Array.isArray(values)) return typeError(values, 'an array', 'in');
+  return { values: Array.from(values, scalar), isAnyOf: true };
 }
 
 /** Checks the value of a key or index field. @param {unknown} value */

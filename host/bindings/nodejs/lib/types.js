@@ -131,19 +131,31 @@
  */
 
 /**
- * Values for the leading fields `K` of a primary key or an index. They start with the tag, or with
- * the first field of a global index. The last may be a {@link Range}, unless it is the first.
+ * Any of several values for a field of a table, like SQL's `IN`. The rows are merged in the order
+ * of the fields that follow. A selection may have up to 1,000 combinations of values.
+ *
+ * @template T
+ * @typedef {{ in: readonly NonNullable<T>[] }} AnyOf
+ */
+
+/**
+ * Values for the leading fields `K` of a primary key or an index. They start with the tag, except
+ * in a global or table-wide index, whose fields are given as `{ allTags: K }`. The value for a list
+ * is one of its elements. Each may be an {@link AnyOf}, and the last may be a {@link Range} unless
+ * it is for the tag.
  *
  * @template K
- * @typedef {K extends [infer First, ...infer Rest]
- *   ? readonly [NonNullable<First>, ...LaterConditions<Rest>]
- *   : readonly unknown[]} Conditions
+ * @typedef {K extends { allTags: infer Fields }
+ *   ? Readonly<LaterConditions<Fields>>
+ *   : K extends [infer First, ...infer Rest]
+ *     ? readonly [NonNullable<First> | AnyOf<First>, ...LaterConditions<Rest>]
+ *     : readonly unknown[]} Conditions
  */
 
 /**
  * @template K
  * @typedef {K extends [infer Next, ...infer Rest]
- *   ? [] | [Range<Next>] | [Next, ...LaterConditions<Rest>]
+ *   ? [] | [Range<Next>] | [Next | AnyOf<Next>, ...LaterConditions<Rest>]
  *   : []} LaterConditions
  */
 
@@ -153,6 +165,14 @@
  * The sum is a bigint, the text of a decimal, or `undefined` for a count.
  *
  * @typedef {{ count: number, sum: any }} Total
+ */
+
+/**
+ * One group of a count or sum. The key has the tag, unless the index is global or table-wide, and
+ * the fields of the index.
+ *
+ * @template K
+ * @typedef {Total & { key: K extends { allTags: infer Fields } ? Fields : K }} Group
  */
 
 /**

@@ -31,6 +31,10 @@ const INTEGERS = {
 
 const MICROS_MIN = -62_135_596_800_000_000n;
 const MICROS_MAX = 253_402_300_799_999_999n;
+const DAY_MS = 86_400_000;
+/** The number of 1970-01-01, where 0001-01-01 is day 1. */
+const EPOCH_DAY = 719_163;
+const DATE = /^\d{4}-\d\d-\d\d$/;
 const UUID = /^([\da-f]{8})-?([\da-f]{4})-?([\da-f]{4})-?([\da-f]{4})-?([\da-f]{12})$/i;
 
 // Preserve a leading U+FEFF.
@@ -206,6 +210,8 @@ function writePlain(out, type, value) {
     }
     case 'Decimal':
       return writeDecimal(out, value);
+    case 'Date':
+      return writeDate(out, value);
     case 'Timestamp': {
       const micros = value instanceof Date ? BigInt(value.getTime()) * 1000n : value;
       if (typeof micros !== 'bigint') return typeError(value, 'Date, or microseconds as a bigint');
@@ -268,6 +274,23 @@ function writeDecimal(out, value) {
   out.number(2 * Math.max(scale, 0) + Number(sign === '-' && magnitude > 0n));
   out.number(magnitude >> 64n);
   out.number(BigInt.asUintN(64, magnitude));
+}
+
+/** @param {Writer} out @param {unknown} value */
+function writeDate(out, value) {
+  // A `Date` is an instant, whose day depends on a time zone.
+  if (typeof value !== 'string') return typeError(value, "a string such as '2030-01-31'");
+  const day = Date.parse(value) / DAY_MS + EPOCH_DAY;
+  // `Date.parse` accepts other formats, and turns February 30 into a day in March.
+  if (!DATE.test(value) || !(day >= 1) || dateText(day) !== value)
+    throw new RangeError(`${value} is not a date such as 2030-01-31, in the years 1 to 9999`);
+  out.byte(26);
+  out.number(day);
+}
+
+/** @param {number} day */
+function dateText(day) {
+  return new Date((day - EPOCH_DAY) * DAY_MS).toISOString().slice(0, 10);
 }
 
 /** @param {Writer} out @param {unknown} value */
@@ -525,6 +548,8 @@ function read(from, type) {
       const hex = Buffer.from(Array.from({ length: 16 }, () => from.byte())).toString('hex');
       return hex.replace(UUID, '$1-$2-$3-$4-$5');
     }
+    case 26:
+      return dateText(Number(from.number()));
     default:
       throw new TypeError('the result has an unsupported type; upgrade the aspen package');
   }

@@ -125,6 +125,7 @@ pub fn datum(value: Datum) -> JsDatum {
         Datum::Float(number) => JsDatum::C(number),
         Datum::Wide(number) => JsDatum::D(number.into()),
         Datum::Decimal(number) => JsDatum::E(number.to_string()),
+        Datum::Date(date) => JsDatum::E(date.to_string()),
         Datum::Timestamp(time) => datum(Datum::Wide(time.timestamp_micros().into())),
         Datum::Uuid(id) => JsDatum::E(id.to_string()),
         Datum::Result(is_ok, payload) => {

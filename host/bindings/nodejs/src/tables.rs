@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use aspen_bindings::{Datum, Stream, invalid, table_query};
 use aspen_client::Error;
-use aspen_client::tables::{FieldValue, Query};
+use aspen_client::tables::{FieldValue, Query, any_of};
 use napi::bindgen_prelude::{BigInt, Buffer, Either6, Env, Null};
 use napi_derive::napi;
 
@@ -27,10 +27,18 @@ type Scalar = Either6<Null, bool, f64, BigInt, String, Buffer>;
 #[napi(object, object_to_js = false)]
 pub struct Selection {
     pub index: Option<String>,
-    pub equal: Vec<Scalar>,
+    pub equal: Vec<FieldCondition>,
     pub bounds: Vec<Scalar>,
     pub limit: Option<u32>,
+    pub skip: Option<u32>,
     pub reverse: Option<bool>,
+}
+
+/// The value of a field, or any of several values.
+#[napi(object, object_to_js = false)]
+pub struct FieldCondition {
+    pub values: Vec<Scalar>,
+    pub is_any_of: bool,
 }
 
 #[napi]
@@ -53,6 +61,32 @@ impl Table {
         let table = self.0.clone();
         let query = selection.convert();
         run(env, None, async move { Ok(RowScan(Arc::new(table.scan(query?, at.convert()?)))) })
+    }
+
+    #[napi]
+    pub fn count<'env>(
+        &self,
+        env: &'env Env,
+        selection: Selection,
+        at: At,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, f64> {
+        let table = self.0.clone();
+        let query = selection.convert();
+        run(env, abort, async move { Ok(table.count(query?, at.convert()?).await? as f64) })
+    }
+
+    #[napi]
+    pub fn groups<'env>(
+        &self,
+        env: &'env Env,
+        selection: Selection,
+        at: At,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, JsDatum> {
+        let table = self.0.clone();
+        let query = selection.convert();
+        run(env, abort, async move { table.groups(query?, at.convert()?).await.map(datum) })
     }
 
     /// Resolves to the count and the sum.
@@ -103,7 +137,17 @@ impl RowScan {
 
 impl Selection {
     fn convert(self) -> Result<Query, Error> {
-        let mut query = table_query(self.index, scalars(self.equal)?, scalars(self.bounds)?)?;
+        let mut equal = vec![];
+        for FieldCondition { values, is_any_of } in self.equal {
+            let values = scalars(values)?;
+            if is_any_of {
+                equal.push(any_of(values));
+            } else {
+                equal.extend(values);
+            }
+        }
+        let mut query = table_query(self.index, equal, scalars(self.bounds)?)?;
+        query.skip = self.skip.unwrap_or_default() as usize;
         query.limit = self.limit.map(|limit| limit as usize);
         query.reverse = self.reverse.unwrap_or_default();
         Ok(query)

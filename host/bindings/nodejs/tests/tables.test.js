@@ -72,6 +72,22 @@ test('a scan continues across pages', async () => {
   assert.deepEqual(await ids(classes.scan([-1n, { gte: 3, lt: 5 }])), [3, 4]);
 });
 
+test('a selection is merged, skipped, counted and grouped', async () => {
+  assert.deepEqual(await ids(classes.scan([{ in: [7n, -1n] }, { in: [9, 3, 500] }])), [3, 9]);
+  const index = classes.index('get');
+  const both = index.scan([-1n, { in: ['2nd', `it's "x"`] }], { limit: 3 });
+  assert.deepEqual(await ids(both), [0, 1, 2]);
+  assert.deepEqual(await ids(index.scan([-1n, '2nd'], { skip: 200, limit: 2 })), [201, 202]);
+  assert.deepEqual([await classes.count(), await index.count([-1n, '2nd'])], [300, 299]);
+  assert.equal(await classes.exists([-1n, 299]), true);
+  assert.equal(await classes.exists([-1n, 300]), false);
+  assert.equal(await sample.index('by_note').count([{ gte: 'é' }]), 1);
+  assert.deepEqual(await classes.groups('aspen', [-1n, { gte: 1 }]), [
+    { key: [-1n, 1], count: 100, sum: undefined },
+    { key: [-1n, 2], count: 100, sum: undefined },
+  ]);
+});
+
 test('a historical read sees a deleted row', async () => {
   assert.equal(await classes.get([-1n, 300]), undefined);
   assert.equal((await classes.get([-1n, 300], { at: time }))?.from, 300);

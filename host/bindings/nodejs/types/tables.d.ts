@@ -1,4 +1,5 @@
-/** @import { Abortable, Conditions, ReadAt, RowChange, Total, WatchOptions } from './types.js' */
+/** @import { Abortable, Conditions, Group, ReadAt, RowChange } from './types.js' */
+/** @import { Total, WatchOptions } from './types.js' */
 /**
  * The rows of a table, in the order of an index or of the primary key.
  *
@@ -11,18 +12,43 @@ export class Index<R, K> {
     /** @protected @type {any} */
     protected inner: any;
     /**
-     * Iterates over the selected rows.
+     * Iterates over the selected rows. The first `skip` are omitted, and only their keys are read.
      *
      * @param {Conditions<K> | []} [conditions]
-     * @param {Abortable & { limit?: number, reverse?: boolean, at?: ReadAt }} [options]
+     * @param {Abortable & { limit?: number, skip?: number, reverse?: boolean,
+     *   at?: ReadAt }} [options]
      * @param {[]} extra
      * @returns {AsyncGenerator<R, void, void>}
      */
     scan(conditions?: Conditions<K> | [], options?: Abortable & {
         limit?: number;
+        skip?: number;
         reverse?: boolean;
         at?: ReadAt;
     }): AsyncGenerator<R, void, void>;
+    /**
+     * Counts up to `limit` selected rows in one snapshot, by reading only their keys.
+     *
+     * @param {Conditions<K> | []} [conditions]
+     * @param {Abortable & { limit?: number, at?: ReadAt }} [options]
+     * @param {[]} extra
+     * @returns {Promise<number>}
+     */
+    count(conditions?: Conditions<K> | [], options?: Abortable & {
+        limit?: number;
+        at?: ReadAt;
+    }): Promise<number>;
+    /**
+     * Returns whether any row is selected.
+     *
+     * @param {Conditions<K> | []} [conditions]
+     * @param {Abortable & { at?: ReadAt }} [options]
+     * @param {[]} extra
+     * @returns {Promise<boolean>}
+     */
+    exists(conditions?: Conditions<K> | [], options?: Abortable & {
+        at?: ReadAt;
+    }): Promise<boolean>;
     #private;
 }
 /**
@@ -75,6 +101,19 @@ export class Table<R = any, K = unknown[], I = {
         at?: ReadAt;
     }): Promise<Total>;
     /**
+     * Returns up to 10,000 selected groups of the count or sum `name`, in its order.
+     *
+     * @template {keyof T & string} N
+     * @param {N} name
+     * @param {Conditions<T[N]> | []} [conditions]
+     * @param {Abortable & { at?: ReadAt }} [options]
+     * @param {[]} extra
+     * @returns {Promise<Group<T[N]>[]>}
+     */
+    groups<N extends keyof T & string>(name: N, conditions?: Conditions<T[N]> | [], options?: Abortable & {
+        at?: ReadAt;
+    }): Promise<Group<T[N]>[]>;
+    /**
      * Watches a range of the primary key.
      *
      * @param {Conditions<K> | []} [conditions]
@@ -98,6 +137,7 @@ import type { Conditions } from './types.js';
 import type { Abortable } from './types.js';
 import type { ReadAt } from './types.js';
 import type { Total } from './types.js';
+import type { Group } from './types.js';
 import type { WatchOptions } from './types.js';
 import type { RowChange } from './types.js';
 import { Feed } from './streams.js';

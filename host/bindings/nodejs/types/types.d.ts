@@ -202,11 +202,22 @@ export type Range<T> = {
     lte?: T;
 };
 /**
- * Values for the leading fields `K` of a primary key or an index. They start with the tag, or with
- * the first field of a global index. The last may be a {@link Range}, unless it is the first.
+ * Any of several values for a field of a table, like SQL's `IN`. The rows are merged in the order
+ * of the fields that follow. A selection may have up to 1,000 combinations of values.
  */
-export type Conditions<K> = K extends [infer First, ...infer Rest] ? readonly [NonNullable<First>, ...LaterConditions<Rest>] : readonly unknown[];
-export type LaterConditions<K> = K extends [infer Next, ...infer Rest] ? [] | [Range<Next>] | [Next, ...LaterConditions<Rest>] : [];
+export type AnyOf<T> = {
+    in: readonly NonNullable<T>[];
+};
+/**
+ * Values for the leading fields `K` of a primary key or an index. They start with the tag, except
+ * in a global or table-wide index, whose fields are given as `{ allTags: K }`. The value for a list
+ * is one of its elements. Each may be an {@link AnyOf}, and the last may be a {@link Range} unless
+ * it is for the tag.
+ */
+export type Conditions<K> = K extends {
+    allTags: infer Fields;
+} ? Readonly<LaterConditions<Fields>> : K extends [infer First, ...infer Rest] ? readonly [NonNullable<First> | AnyOf<First>, ...LaterConditions<Rest>] : readonly unknown[];
+export type LaterConditions<K> = K extends [infer Next, ...infer Rest] ? [] | [Range<Next>] | [Next | AnyOf<Next>, ...LaterConditions<Rest>] : [];
 /**
  * The number of rows in some groups, and the sum of a field over them.
  *
@@ -215,6 +226,15 @@ export type LaterConditions<K> = K extends [infer Next, ...infer Rest] ? [] | [R
 export type Total = {
     count: number;
     sum: any;
+};
+/**
+ * One group of a count or sum. The key has the tag, unless the index is global or table-wide, and
+ * the fields of the index.
+ */
+export type Group<K> = Total & {
+    key: K extends {
+        allTags: infer Fields;
+    } ? Fields : K;
 };
 /**
  * An insert, update or delete.

@@ -76,6 +76,7 @@ pub fn datum(py: Python<'_>, value: Datum) -> PyResult<Py<PyAny>> {
         Datum::Float(number) => number.into_py_any(py),
         Datum::Text(text) | Datum::Case(text, None) => text.into_py_any(py),
         Datum::Decimal(number) => exact(py, "Decimal", number.to_string())?.into_py_any(py),
+        Datum::Date(date) => exact(py, "from_date_text", date.to_string())?.into_py_any(py),
         Datum::Timestamp(time) => {
             exact(py, "from_micros", time.timestamp_micros())?.into_py_any(py)
         }

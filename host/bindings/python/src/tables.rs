@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aspen_bindings::{Datum, Stream, table_query};
-use aspen_client::tables::{FieldValue, Query};
+use aspen_client::tables::{FieldValue, Query, any_of};
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyFloat, PyString};
@@ -42,6 +42,7 @@ impl Table {
         &self,
         selection: Selection<'_>,
         limit: Option<usize>,
+        skip: usize,
         reverse: bool,
         at: At,
         event_loop: Loop<'_, '_>,
@@ -49,6 +50,7 @@ impl Table {
         let table = self.0.get()?.clone();
         let mut query = to_query(selection)?;
         (query.limit, query.reverse) = (limit, reverse);
+        query.skip = skip;
         run(
             event_loop,
             async move { Ok(plain(RowScan(shared(table.scan(query, to_read_at(at)?))))) },
@@ -67,6 +69,28 @@ impl Table {
         run(event_loop, async move {
             let rows = table.select(query, to_read_at(at)?).await?;
             Ok(plain(frames::Selection::new(rows, &columns)?))
+        })
+    }
+
+    fn count(
+        &self,
+        selection: Selection<'_>,
+        limit: Option<usize>,
+        at: At,
+        event_loop: Loop<'_, '_>,
+    ) -> Reply {
+        let table = self.0.get()?.clone();
+        let mut query = to_query(selection)?;
+        query.limit = limit;
+        run(event_loop, async move { Ok(plain(table.count(query, to_read_at(at)?).await?)) })
+    }
+
+    fn groups(&self, selection: Selection<'_>, at: At, event_loop: Loop<'_, '_>) -> Reply {
+        let table = self.0.get()?.clone();
+        let query = to_query(selection)?;
+        run(event_loop, async move {
+            let groups = table.groups(query, to_read_at(at)?).await?;
+            Ok(defer(move |py| datum(py, groups)))
         })
     }
 
@@ -107,7 +131,20 @@ impl RowScan {
 }
 
 fn to_query((index, equal, bounds): Selection<'_>) -> PyResult<Query> {
-    table_query(index, scalars(equal)?, scalars(bounds)?).map_err(exception)
+    let equal = equal.iter().map(condition).collect::<PyResult<_>>()?;
+    table_query(index, equal, scalars(bounds)?).map_err(exception)
+}
+
+/// Converts a value, or an `AnyOf`.
+fn condition(object: &Bound<'_, PyAny>) -> PyResult<FieldValue> {
+    if !object.is_instance(&object.py().import("aspen.types")?.getattr("AnyOf")?)? {
+        return scalar(object);
+    }
+    let mut values = vec![];
+    for value in object.getattr("values")?.try_iter()? {
+        values.push(scalar(&value?)?);
+    }
+    Ok(any_of(values))
 }
 
 fn scalars(objects: Objects<'_>) -> PyResult<Vec<FieldValue>> {
@@ -131,8 +168,9 @@ fn scalar(object: &Bound<'_, PyAny>) -> PyResult<FieldValue> {
         FieldValue::Text(text)
     } else {
         let found = object.get_type().name()?;
-        let message =
-            format!("expected str, bytes, a number, bool, datetime, UUID or None, not {found}");
+        let message = format!(
+            "expected str, bytes, a number, bool, date, datetime, UUID or None, not {found}"
+        );
         return Err(PyTypeError::new_err(message));
     })
 }

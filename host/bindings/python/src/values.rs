@@ -4,6 +4,7 @@
 //! integers, floats   int, float: must be in range; bool is not accepted
 //! string, char       str
 //! decimal            Decimal, int or text; returned as Decimal
+//! date               date or text, but not datetime; returned as date
 //! timestamp, uuid    datetime with a time zone, UUID, or text; returned as datetime in UTC, UUID
 //! list<u8>           bytes, bytearray or memoryview; returned as bytes
 //! list, tuple        any ordered iterable; returned as list, tuple
@@ -95,6 +96,9 @@ fn read(object: &Object<'_>, ty: &Type) -> PyResult<Val> {
             read(object.str()?.as_any(), ty)?
         }
         Type::Decimal => parse(object, "Decimal", scalar::parse_decimal)?,
+        // `datetime` is a subclass of `date`.
+        Type::Date if object.hasattr("tzinfo")? => return type_error(object, "date"),
+        Type::Date => parse(object, "date", scalar::parse_date)?,
         Type::Timestamp => parse(object, "datetime", scalar::parse_timestamp)?,
         Type::Uuid => parse(object, "UUID", scalar::parse_uuid)?,
         ty if ty.is_bytes() => Val::Bytes(bytes(object)?.into()),
@@ -109,7 +113,7 @@ fn read(object: &Object<'_>, ty: &Type) -> PyResult<Val> {
     })
 }
 
-/// Reads a decimal, a timestamp or a UUID through its text, which never rounds.
+/// Reads a decimal, a date, a timestamp or a UUID through its text, which never rounds.
 fn parse<T: Into<Val>>(
     object: &Object<'_>,
     expected: &str,
@@ -324,6 +328,7 @@ fn write<'py>(py: Python<'py>, value: &Val) -> PyResult<Object<'py>> {
         Val::F32(bits) => f64::from(f32::from_bits(*bits)).into_pyobject(py)?.into_any(),
         Val::F64(bits) => f64::from_bits(*bits).into_pyobject(py)?.into_any(),
         Val::Decimal(it) => exact(py, "Decimal", it.to_string())?,
+        Val::Date(it) => exact(py, "from_date_text", it.to_string())?,
         Val::Timestamp(it) => exact(py, "from_micros", it.timestamp_micros())?,
         Val::Uuid(it) => exact(py, "UUID", it.to_string())?,
         Val::Char(it) => it.into_pyobject(py)?.into_any(),

@@ -9,7 +9,7 @@ from decimal import Decimal
 from uuid import UUID
 
 import aspen
-from aspen import Range, Total, errors
+from aspen import Group, Range, Total, any_of, errors
 
 from tables import AsyncClassTable, ClassRow_, ClassTable, MovingTable, SampleRow, SampleTable
 
@@ -71,6 +71,19 @@ class Tables(unittest.TestCase):
         self.assertEqual(ids(last), list(range(299, 99, -1)))
         self.assertEqual(ids(table.scan(-1, Range(gt=3, lte=5))), [4, 5])
         self.assertEqual(ids(table.scan(-1, Range(gte=3, lt=5))), [3, 4])
+
+    def test_selection_is_merged_skipped_counted_and_grouped(self) -> None:
+        table = ClassTable(self.client)
+        self.assertEqual(ids(table.scan(any_of([7, -1]), any_of([9, 3, 500]))), [3, 9])
+        both = table.get_(-1, any_of(["2nd", 'it\'s "x"']), limit=3)
+        self.assertEqual(ids(both), [0, 1, 2])
+        self.assertEqual(ids(table.get_(-1, "2nd", skip=200, limit=2)), [201, 202])
+        self.assertEqual((table.count(), table.get__count(-1, "2nd")), (300, 299))
+        self.assertEqual((table.exists(-1, 299), table.exists(-1, 300)), (True, False))
+        groups = table.aspen__groups(-1, Range(gte=1))
+        self.assertEqual(groups, [Group((-1, 1), 100, None), Group((-1, 2), 100, None)])
+        with self.assertRaisesRegex(TypeError, "iterable of values"):
+            any_of("2nd")
 
     def test_historical_read_sees_deleted_row(self) -> None:
         table = ClassTable(self.client)

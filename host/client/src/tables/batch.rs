@@ -9,14 +9,15 @@ use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::key::{Key, Value};
-use aspen_core::limits::TXN_OPS_MAX;
+use aspen_core::limits::{BULK_OPS_MAX, TXN_OPS_MAX};
 use aspen_core::placement::{is_change_marker, is_descriptor_key};
-use aspen_core::transaction::{Read, Transact, WriteOp};
+use aspen_core::refusal::Refusal;
+use aspen_core::transaction::{Operation, Read, Transact, WriteOp};
 use aspen_core::two_phase::LockSet;
 use aspen_core::view::Record;
 use aspen_tables::TableError;
 use aspen_tables::TableErrorKind::Invalid;
-use aspen_tables::layout::Cell;
+use aspen_tables::layout::{self, Cell, INDEXES};
 use aspen_tables::store::Store;
 use indexmap::IndexMap;
 
@@ -33,6 +34,8 @@ pub struct Batch {
     /// True if keys that have not been fetched are taken to be absent. The transaction conflicts if
     /// one exists.
     pub assumes_absent: bool,
+    /// True if the transaction is on one shard, and may have [`BULK_OPS_MAX`] reads and writes.
+    pub(super) is_bulk: bool,
     /// Set if each key is reserved before it is fetched.
     pub(super) reserved: Option<Arc<ReservedKeys>>,
     records: BTreeMap<Vec<u8>, Option<Record>>,
@@ -78,6 +81,10 @@ impl Batch {
     }
 
     /// Runs `work`. Returns its result, and the transaction that must commit for it to be valid.
+    ///
+    /// # Errors
+    /// `InvalidArgument` if the transaction is too large. Rows with indexed lists vary widely in
+    /// their number of keys, so the caller must then try fewer rows.
     pub async fn run<T>(
         &mut self,
         tables: Tables<'_>,
@@ -92,6 +99,10 @@ impl Batch {
                 Vec::from_iter(reads.filter(|key| !self.records.contains_key(*key)).map(Vec::from));
             if missing.is_empty() {
                 break result;
+            }
+            // Do not fetch the keys of a transaction that is far too large.
+            if self.used.len() > BULK_OPS_MAX {
+                return Err(Error::invalid("the rows have too many keys for one transaction"));
             }
             self.fetch(tables, missing).await?;
         };
@@ -109,6 +120,8 @@ impl Batch {
                 reads.push(Read::key(key.clone(), record));
             }
             match written {
+                // A row that functions have counted leaves the cell for clients absent.
+                Some(None) if is_read && record.is_none() && is_index_key(key.as_bytes()) => {}
                 Some(Some(value)) => then.push(WriteOp::set(key, value).into()),
                 Some(None) => then.push(WriteOp::Delete { key }.into()),
                 None => {}
@@ -117,6 +130,9 @@ impl Batch {
         let reservation = self.reserved.as_ref().and_then(|reserved| reserved.id());
         let transact = Transact { reads, then, reservation, ..Transact::default() };
         transact.check()?;
+        if !self.is_bulk {
+            check_usual_size(&transact)?;
+        }
         Ok((result, transact))
     }
 
@@ -165,4 +181,19 @@ impl Store for Batch {
         self.access(key)?.written = Some(value);
         Ok(())
     }
+}
+
+fn is_index_key(key: &[u8]) -> bool {
+    layout::split(key).is_some_and(|(_, rest)| rest.starts_with(INDEXES.as_bytes()))
+}
+
+/// Rejects a transaction that only the limit for bulk writes admits.
+fn check_usual_size(transact: &Transact) -> Result<(), Refusal> {
+    let keys = transact.then.iter().filter_map(Operation::key);
+    let writes = keys.filter(|key| !is_change_marker(key.as_bytes())).count();
+    let reads = transact.reads.len();
+    if reads + writes > TXN_OPS_MAX {
+        return Err(Refusal::TooManyReadsAndWrites { reads: reads as u64, writes: writes as u64 });
+    }
+    Ok(())
 }

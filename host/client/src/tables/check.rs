@@ -247,25 +247,31 @@ impl Checker<'_> {
         if layout::row_key(&row)? != key.as_bytes() {
             return Err(Corrupt.error("the row is stored under another row's key"));
         }
-        let pointer = layout::pointer(&self.table.name, key.as_bytes());
         for index in &self.table.indexes {
-            let Some(entry) = layout::entry_key(&row, index)? else { continue };
-            if index.index.is_aggregate() {
-                self.expect(entry, Total::of(&row, &index.index));
-                continue;
-            }
-            if self.claimed.contains_key(&entry) {
-                let kind = ProblemKind::DuplicateRow(index.index.name.clone());
-                self.problems.push((kind, key.as_bytes().into(), None));
-            }
-            if self.entries.get(&entry[..]).is_some_and(|it| it.value.as_bytes() == pointer) {
-                self.entries.remove(&entry[..]);
-                self.claimed.insert(entry, None);
-            } else {
-                self.claimed.entry(entry).or_insert(Some((key.clone(), record.mod_revision)));
+            for entry in layout::entry_keys(&row, index)? {
+                if index.index.is_aggregate() {
+                    self.expect(entry, Total::of(&row, &index.index));
+                } else {
+                    self.claim(entry, &index.index.name, key, record);
+                }
             }
         }
         Ok(())
+    }
+
+    /// Records that the row at `key` needs this entry in an index.
+    fn claim(&mut self, entry: Vec<u8>, index: &str, key: &Key, record: &Record) {
+        if self.claimed.contains_key(&entry) {
+            let kind = ProblemKind::DuplicateRow(index.into());
+            self.problems.push((kind, key.as_bytes().into(), None));
+        }
+        let pointer = layout::pointer(&self.table.name, key.as_bytes());
+        if self.entries.get(&entry[..]).is_some_and(|it| it.value.as_bytes() == pointer) {
+            self.entries.remove(&entry[..]);
+            self.claimed.insert(entry, None);
+        } else {
+            self.claimed.entry(entry).or_insert(Some((key.clone(), record.mod_revision)));
+        }
     }
 
     fn expect(&mut self, cell: Vec<u8>, total: Total) {

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::limits::SCAN_PAGE_BYTES;
+use aspen_core::limits::{SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES};
 use aspen_core::transaction::BuildError;
 use aspen_core::view::Item;
 use aspen_tables::descriptor::Descriptor;
@@ -19,8 +19,11 @@ use futures::TryStreamExt;
 use futures::future::try_join_all;
 
 use super::descriptors::{PRIMARY, key_of, live};
-use super::read::{INDEX_PAGE_ROWS, Query, Resolved};
+use super::merge::{Merge, Reader};
+use super::query::{Keys, Purpose, Query, Resolved};
+use super::read::INDEX_PAGE_ROWS;
 use crate::error::Error;
+use crate::options::ScanOptions;
 use crate::scan::Scan;
 use crate::snapshot::Snapshot;
 
@@ -29,11 +32,18 @@ use crate::snapshot::Snapshot;
 pub struct RowCursor {
     snapshot: Snapshot,
     table: Arc<Descriptor>,
-    scan: Scan,
+    source: Source,
     /// In an index scan, the entries whose rows have not been read.
     entries: Option<VecDeque<Item>>,
     /// The number of entries whose rows are read at a time.
     lookups: usize,
+}
+
+/// The selected keys of the rows or an index.
+#[derive(Debug)]
+enum Source {
+    Range(Box<Scan>),
+    Spans(Box<Merge>),
 }
 
 impl Snapshot {
@@ -59,8 +69,16 @@ impl Snapshot {
     /// `InvalidArgument` if the selection does not match the table's fields, and
     /// `FailedPrecondition` if the index is missing.
     pub fn rows(&self, table: &Arc<Descriptor>, query: &Query) -> Result<RowCursor, Error> {
-        let range = Resolved::new(table, query, false)?.range;
-        self.cursor(table, range, query.index.is_some())
+        let resolved = Resolved::new(table, query, Purpose::Rows)?;
+        let source = match &resolved.keys {
+            Keys::Spans(spans) if spans.len() > 1 => {
+                let reader = Reader::Snapshot(self.clone());
+                let merge = Merge::new(reader, spans, &resolved.prefix, ScanOptions::default());
+                Source::Spans(Box::new(merge))
+            }
+            _ => Source::Range(Box::new(self.scan(resolved.range())?)),
+        };
+        Ok(self.cursor(table, source, query.index.is_some()))
     }
 
     /// Like [`Self::rows`], for a range of integer tags.
@@ -77,22 +95,31 @@ impl Snapshot {
             layout::primary_key(&table.name, ROWS, [tag])
         };
         let end = KeyRange::prefix(key(tags.end())?).end;
-        self.cursor(table, KeyRange { start: key(tags.start())?.into(), end }, false)
+        let scan = self.scan(KeyRange { start: key(tags.start())?.into(), end })?;
+        Ok(self.cursor(table, Source::Range(Box::new(scan)), false))
     }
 
-    fn cursor(
-        &self,
-        table: &Arc<Descriptor>,
-        range: KeyRange,
-        is_index: bool,
-    ) -> Result<RowCursor, Error> {
-        Ok(RowCursor {
+    fn cursor(&self, table: &Arc<Descriptor>, source: Source, is_index: bool) -> RowCursor {
+        RowCursor {
             snapshot: self.clone(),
             table: table.clone(),
-            scan: self.scan(range)?,
+            source,
             entries: is_index.then(VecDeque::new),
             lookups: 1,
-        })
+        }
+    }
+}
+
+impl Source {
+    async fn next_page(&mut self) -> Result<Option<Vec<Item>>, Error> {
+        match self {
+            Self::Range(scan) => scan.next_page().await,
+            Self::Spans(merge) => {
+                let entries = Box::pin(merge.next_page(SCAN_ENTRIES_MAX)).await?;
+                let items = Vec::from_iter(entries.into_iter().map(|(_, item)| item));
+                Ok((!items.is_empty()).then_some(items))
+            }
+        }
     }
 }
 
@@ -103,12 +130,16 @@ impl RowCursor {
     /// As for [`Scan::next_page`], and `FailedPrecondition` if the table is corrupt.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Item>>, Error> {
         let Some(entries) = &mut self.entries else {
-            let Some(mut rows) = self.scan.next_page().await? else { return Ok(None) };
-            self.replace_stale(&mut rows).await?;
+            let Some(mut rows) = self.source.next_page().await? else { return Ok(None) };
+            // Any number of other rows may be stored between two merged ones.
+            let adjacent = if let Source::Spans(_) = self.source { 1 } else { usize::MAX };
+            for rows in rows.chunks_mut(adjacent) {
+                self.replace_stale(rows).await?;
+            }
             return Ok(Some(rows));
         };
         if entries.is_empty() {
-            let Some(page) = self.scan.next_page().await? else { return Ok(None) };
+            let Some(page) = self.source.next_page().await? else { return Ok(None) };
             entries.extend(page);
         }
         let next = Vec::from_iter(entries.drain(..self.lookups.min(entries.len())));

@@ -49,6 +49,8 @@ pub struct ImportRow {
     values: Values,
     /// A bit for each field that the row names, by position.
     named: u64,
+    /// The number of entries that the row has in the indexes on its lists, at most.
+    list_entries: usize,
 }
 
 const _: () = assert!(FIELDS_MAX <= u64::BITS as usize);
@@ -81,7 +83,9 @@ impl ImportRow {
         };
         let named = table.fields.iter().rfold(0, |bits, it| bits << 1 | u64::from(is_named(it)));
         let row = Row::new(table, fields)?;
-        let built = Self { key: layout::row_key(&row)?, values: row.into_values(), named };
+        let key = layout::row_key(&row)?;
+        let list_entries = row.list_entries();
+        let built = Self { key, values: row.into_values(), named, list_entries };
         if built.values.size() > ROW_BYTES_MAX / 2 {
             built.row(table)?.encode()?;
         }
@@ -198,6 +202,10 @@ impl Work for Import<'_> {
         let table = self.table;
         let checked = table.indexes.iter().filter(|it| it.index.kind != IndexKind::Index).count();
         let per_row = 1 + checked + (1 + table.indexes.len()) * writes_per_key(table);
+        let counts_elements = table.indexes.iter().any(|entry| {
+            entry.index.is_aggregate() && entry.index.list_field(&table.fields).is_some()
+        });
+        let per_element = usize::from(counts_elements) + writes_per_key(table);
         let mut operations = 1;
         let mut bytes = 0;
         let mut last_tag = None;
@@ -205,7 +213,9 @@ impl Work for Import<'_> {
             let tag = tag(&task.key);
             // Each tag may have a sequence to check.
             operations += per_row + usize::from(last_tag.replace(tag) != Some(tag));
-            bytes += task.key.len() + self.rows[task.position].values.size();
+            let row = &self.rows[task.position];
+            operations += row.list_entries * per_element;
+            bytes += task.key.len() + row.values.size();
             operations <= BULK_OPS_MAX && bytes <= STEP_BYTES
         });
         (self.is_local && table.state == TableState::Ready).then(|| fitting.count().max(1))
@@ -231,6 +241,7 @@ impl Work for Import<'_> {
                 "the version of {name} changed during the import; convert the remaining rows"
             )));
         }
+        step.batch.is_bulk = step.batch.assumes_absent && self.is_local;
         // Counts and sums are likely to exist, unlike the entries of other indexes.
         if step.batch.assumes_absent && table.indexes.iter().any(|it| it.index.is_aggregate()) {
             step.batch.assume_only(step.tasks.iter().map(|it| it.key.clone()));
@@ -296,7 +307,9 @@ impl Import<'_> {
             let after = self.merged(self.table, &task, before.as_ref())?;
             let entries = entries_of_row.entry(task.key.clone()).or_default();
             for row in before.iter().chain([&after]) {
-                entries.extend(unique.iter().filter_map(|it| layout::entry_key(row, it).ok()?));
+                for index in &unique {
+                    entries.extend(layout::entry_keys(row, index).unwrap_or_default());
+                }
             }
             let round = round_of_tag.entry(tag(&task.key).into()).or_default();
             let earliest = entries.iter().filter_map(|it| next_round_of_entry.get(it).copied());

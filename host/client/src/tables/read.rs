@@ -5,7 +5,6 @@
 //! read or a function sees one snapshot.
 
 use std::collections::VecDeque;
-use std::ops::Range;
 
 use aspen_core::change::{ChangeSet, Image};
 use aspen_core::ids::{Revision, ShardId};
@@ -13,20 +12,19 @@ use aspen_core::key::{Key, KeyRange};
 use aspen_core::view::{Item, Record};
 use aspen_protocol::WatchToken;
 use aspen_tables::descriptor::{Descriptor, IndexDescriptor};
-use aspen_tables::layout::{self, ROWS, SHADOWS, Selection};
+use aspen_tables::layout::{self, SHADOWS};
 use aspen_tables::row::{self, epoch_of};
-use aspen_tables::schema::{Field, Schema, field};
+use aspen_tables::schema::{Field, Index, Schema, field};
+use aspen_tables::select::Selection;
 use aspen_tables::shadow::is_stale;
 use aspen_tables::types::Type;
 use aspen_tables::value::Value;
-use aspen_tables::write;
-use futures::TryStreamExt;
 use futures::future::try_join_all;
 
 use super::descriptors::{PRIMARY, not_found};
-use super::tag_order::TagOrder;
+use super::query::{Entries, Purpose, Query, Resolved};
 use crate::client::Client;
-use crate::error::{Error, ErrorKind, available};
+use crate::error::{Error, ErrorKind};
 use crate::handles::Tables;
 use crate::options::{ReadAt, ScanOptions};
 use crate::watch::{Watch, WatchFrom, WatchOptions};
@@ -51,21 +49,6 @@ pub struct Row {
     former: Vec<(String, usize)>,
 }
 
-/// A range of a table's primary key or of an index.
-#[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
-pub struct Query {
-    /// The index, or `None` for the primary key.
-    pub index: Option<String>,
-    /// An empty selection selects everything.
-    pub selection: Selection,
-    pub reverse: bool,
-    /// The maximum number of rows. A page may end earlier.
-    pub limit: Option<usize>,
-    /// The cursor from the previous page.
-    pub after: Option<Vec<u8>>,
-}
-
 /// One page of rows.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
@@ -73,14 +56,6 @@ pub struct RowPage {
     pub rows: Vec<Row>,
     /// The cursor for [`Query::after`], or `None` at the end of the range.
     pub next: Option<Vec<u8>>,
-}
-
-/// The number of rows in some groups, and the sum of a field over them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Total<S = Value> {
-    pub count: i128,
-    /// An integer or a decimal, or null for a count. Nulls in the field count as 0.
-    pub sum: S,
 }
 
 /// An insert, update or delete.
@@ -112,19 +87,6 @@ pub struct RowWatch {
     token: WatchToken,
 }
 
-impl Query {
-    /// Selects rows by the leading fields of the primary key.
-    pub fn rows(equal: impl IntoIterator<Item = Value>) -> Self {
-        let selection = Selection::new(equal);
-        Self { index: None, selection, reverse: false, limit: None, after: None }
-    }
-
-    /// Selects by the tag and the leading fields of an index. A global index has no tag.
-    pub fn index(name: &str, equal: impl IntoIterator<Item = Value>) -> Self {
-        Self { index: Some(name.into()), ..Self::rows(equal) }
-    }
-}
-
 impl Row {
     /// Decodes a stored row with a descriptor that is at least as recent.
     ///
@@ -148,6 +110,27 @@ impl Row {
             .flat_map(|(at, it)| it.renamed_from.iter().map(move |it| (it.clone(), at)))
             .collect();
         Ok(Row { fields: Value::Map(row::entries(table, fields, stored)?), version, types, former })
+    }
+
+    /// Returns the values of the fields, in order.
+    pub fn into_values(self) -> Vec<Value> {
+        let Value::Map(entries) = self.fields else { return vec![] };
+        entries.into_iter().map(|(_, value)| value).collect()
+    }
+
+    /// Returns the key of a group, given a value for each field by which its index selects.
+    pub(super) fn of_group(
+        table: &Descriptor,
+        index: &Index,
+        values: Vec<Value>,
+    ) -> Result<Row, Error> {
+        let mut entries = vec![];
+        let mut types = vec![];
+        for (name, value) in layout::ordering(&table.key, Some(index)).zip(values) {
+            types.push(field(&table.fields, name)?.ty.element().clone());
+            entries.push((name.clone(), value));
+        }
+        Ok(Row { fields: Value::Map(entries), version: table.version, types, former: vec![] })
     }
 
     /// Returns exactly the declared fields; see [`Tables::declared`].
@@ -182,54 +165,14 @@ impl Row {
 
 const REGENERATE: &str = "regenerate the client with `aspen function client-gen`";
 
-fn check_version(Schema { name, version, .. }: &Schema, found: u32) -> Result<(), Error> {
+pub(super) fn check_version(declared: &Schema, found: u32) -> Result<(), Error> {
+    let Schema { name, version, .. } = declared;
     let found = match found {
         _ if found == *version => return Ok(()),
         _ if found < *version => format!("version {found}; read after the migration has finished"),
         _ => format!("version {found}; {REGENERATE}"),
     };
     Err(Error::precondition(format!("expected version {version} of table {name}, found {found}")))
-}
-
-/// A query, resolved against a descriptor.
-pub(super) struct Resolved {
-    index: Option<IndexDescriptor>,
-    prefix: Vec<u8>,
-    pub range: KeyRange,
-    /// The position of the cursor, without the prefix.
-    after: Option<Vec<u8>>,
-}
-
-impl Resolved {
-    pub fn new(table: &Descriptor, query: &Query, is_aggregate: bool) -> Result<Self, Error> {
-        let index = query.index.as_ref().map(|name| table.index(name)).transpose();
-        let index = index.map_err(|error| {
-            let others = available(table.indexes.iter().map(|it| &*it.index.name));
-            Error::precondition(format!("{error}{others}"))
-        })?;
-        if index.is_some_and(|it| it.index.is_aggregate()) != is_aggregate {
-            return Err(Error::invalid("counts and sums have totals; other indexes have rows"));
-        }
-        let mut range = if query.selection == Selection::new([]) {
-            // A key starts with `=` in a global index, and otherwise with a letter or `{`.
-            b"=".to_vec()..b"|".to_vec()
-        } else {
-            let range = query.selection.clone().range(table.shape(), index.map(|it| &it.index))?;
-            range.unwrap_or_default()
-        };
-        let rows = layout::prefix(&table.name, ROWS);
-        let prefix = index.map_or(rows, |index| layout::index_prefix(&table.name, index));
-        let mut after = None;
-        if let Some(cursor) = &query.after {
-            let index = index.map(|it| &it.index);
-            let position = query.selection.position(table.shape(), index, &prefix, cursor)?;
-            layout::resume(&mut range, position, query.reverse);
-            after = Some(position.into());
-        }
-        let Range { start, end } = range;
-        let range = ([&prefix[..], &start].concat()..[&prefix[..], &end].concat()).into();
-        Ok(Self { index: index.cloned(), prefix, range, after })
-    }
 }
 
 impl Tables<'_> {
@@ -280,7 +223,7 @@ impl Tables<'_> {
 
     /// Reloads a descriptor after a read. Returns true if the read overlapped a schema change, and
     /// must be repeated.
-    async fn has_changed(
+    pub(super) async fn has_changed(
         self,
         table: &mut Descriptor,
         at: ReadAt,
@@ -296,27 +239,17 @@ impl Tables<'_> {
     }
 
     async fn page(self, table: &Descriptor, query: &Query, at: ReadAt) -> Result<RowPage, Error> {
-        let resolved = Resolved::new(table, query, false)?;
-        if resolved.range.is_empty() || query.limit == Some(0) {
+        let mut resolved = Resolved::new(table, query, Purpose::Rows)?;
+        let options = ScanOptions::default().at(at);
+        if query.limit == Some(0) {
+            return Ok(RowPage::default());
+        }
+        if query.skip > 0 && !Box::pin(resolved.skip(self.client, query.skip, options)).await? {
             return Ok(RowPage::default());
         }
         let limit =
             query.index.as_ref().map(|_| INDEX_PAGE_ROWS).into_iter().chain(query.limit).min();
-        let options = ScanOptions::default().reverse(query.reverse).limit(limit).at(at);
-        let is_local = resolved.index.as_ref().is_none_or(|it| !it.index.global);
-        let has_text_tags = is_local && field(&table.fields, &table.key[0])?.ty == Type::String;
-        let (items, more) = if has_text_tags && query.selection.equal.is_empty() {
-            let Resolved { prefix, after, .. } = &resolved;
-            let order = TagOrder { client: self.client, prefix, options };
-            Box::pin(order.page(after.as_deref(), query.reverse, limit)).await?
-        } else {
-            let page = self.client.scan_page(resolved.range.clone(), options).await?;
-            (page.items, page.next.is_some())
-        };
-        let next = items
-            .last()
-            .filter(|_| more)
-            .map(|last| layout::cursor(&resolved.prefix, last.key.as_bytes()));
+        let Entries { items, next } = resolved.entries(self.client, options.limit(limit)).await?;
         let index = resolved.index.as_ref();
         let stored = match index {
             Some(_) => Box::pin(self.pointed(table, &items, at)).await?,
@@ -385,37 +318,8 @@ impl Tables<'_> {
         let RowPage { rows, next } = self.scan(table, query, *at).await?;
         let remaining = query.limit.map(|limit| limit.saturating_sub(rows.len()));
         (query.limit, query.after) = (if next.is_some() { remaining } else { Some(0) }, next);
+        query.skip = 0;
         Ok(Some(rows))
-    }
-
-    /// Returns a count or sum over the selected groups, from one snapshot.
-    ///
-    /// # Errors
-    /// As for [`Self::scan`].
-    pub async fn total(self, table: &str, query: &Query, at: ReadAt) -> Result<Total, Error> {
-        let mut descriptor = self.descriptor_at(table, at).await?;
-        loop {
-            let total = self.sum(&descriptor, query, at).await;
-            if !self.has_changed(&mut descriptor, at, total.as_ref().err()).await? {
-                return total;
-            }
-        }
-    }
-
-    async fn sum(self, table: &Descriptor, query: &Query, at: ReadAt) -> Result<Total, Error> {
-        self.declared.map_or(Ok(()), |schema| check_version(schema, table.version))?;
-        let resolved = Resolved::new(table, query, true)?;
-        let mut total = write::Total::default();
-        if !resolved.range.is_empty() {
-            let options =
-                ScanOptions::default().at(at.historical().map_or(ReadAt::Snapshot, |_| at));
-            let mut scan = self.client.scan(resolved.range.clone(), options).await?;
-            while let Some(item) = scan.try_next().await? {
-                total = total.plus(write::Total::decode(Some(item.record.value.as_bytes()))?);
-            }
-        }
-        let sum = resolved.index.map(|it| total.typed_sum(&table.fields, &it.index)).transpose()?;
-        Ok(Total { count: total.count, sum: sum.unwrap_or_default() })
     }
 
     /// Watches the rows whose primary keys start with the values `prefix`, or all rows if it is
@@ -436,17 +340,22 @@ impl Tables<'_> {
     ///
     /// # Errors
     /// As for [`Self::watch`]. `InvalidArgument` if a token belongs to another table, or to other
-    /// rows than a non-empty selection.
+    /// rows than a non-empty selection, and if the selection has several values for a field.
     pub async fn watch_range(
         self,
         table: &str,
         selection: Selection,
         from: WatchFrom,
     ) -> Result<RowWatch, Error> {
+        if selection.is_merged() {
+            return Err(Error::invalid("a watch takes one value for each field"));
+        }
         let table = self.describe(table).await?;
         let is_all = selection.equal.is_empty();
         let query = Query { selection, ..Query::rows([]) };
-        let Resolved { range, prefix, .. } = Resolved::new(&table, &query, false)?;
+        let resolved = Resolved::new(&table, &query, Purpose::Rows)?;
+        let range = resolved.range();
+        let prefix = resolved.prefix;
         let options = WatchOptions::default().from(from).before(true);
         let watch = self.client.watch(range.clone(), options).await?;
         let KeyRange { start, end } = watch.range();
@@ -473,7 +382,7 @@ impl Tables<'_> {
         Row::decode(table, stored)?.project(self.declared)
     }
 
-    async fn descriptor_at(self, table: &str, at: ReadAt) -> Result<Descriptor, Error> {
+    pub(super) async fn descriptor_at(self, table: &str, at: ReadAt) -> Result<Descriptor, Error> {
         match at {
             ReadAt::Revision(_) if self.client.router().only().is_none() => {
                 Err(Error::revision_spans_shards())
@@ -497,11 +406,11 @@ impl Tables<'_> {
     ) -> Result<Option<Row>, Error> {
         let Some(record) = self.current(table, &key, record, at).await? else { return Ok(None) };
         let stored = record.value.as_bytes();
-        if let Some(index) = index
-            && layout::entry_key(&row::Row::decode(table, stored)?, index)?.as_deref()
-                != Some(item.key.as_bytes())
-        {
-            return Ok(None);
+        if let Some(index) = index {
+            let entries = layout::entry_keys(&row::Row::decode(table, stored)?, index)?;
+            if !entries.iter().any(|entry| entry[..] == *item.key.as_bytes()) {
+                return Ok(None);
+            }
         }
         Row::decode(table, stored)?.project(self.declared).map(Some)
     }

@@ -79,7 +79,8 @@ pub trait Work: Sync {
     /// True if the tasks' keys usually do not exist. They are then fetched only after a conflict.
     const EXPECTS_NEW_KEYS: bool = false;
 
-    /// Returns the usual number of reads and writes per task.
+    /// Returns the usual number of reads and writes per task. A row with an indexed list has more,
+    /// so that steps shrink until they fit.
     fn operations(&self) -> usize;
 
     /// Returns how many of these tasks fit in one transaction if their keys are new.

@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::options::ScanOptions;
 
 /// Maximum number of concurrent reads. Each historical read holds one of a shard's few views.
-const CONCURRENT_READS: usize = 4;
+pub(super) const CONCURRENT_READS: usize = 4;
 
 pub(super) struct TagOrder<'a> {
     pub client: &'a Client,
@@ -144,7 +144,7 @@ impl Part {
 }
 
 /// Splits a key into `{TAG` and the rest. The pairs have the wanted order.
-fn split(key: &[u8]) -> (&[u8], &[u8]) {
+pub(super) fn split(key: &[u8]) -> (&[u8], &[u8]) {
     key.split_at(key.iter().position(|byte| *byte == b'}').unwrap_or(key.len()))
 }
 

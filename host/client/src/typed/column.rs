@@ -3,7 +3,7 @@
 //! Out of scope: comparing the generated types with the table's, which `Tables::declared` does
 //! before a row is converted.
 
-use aspen_tables::scalar::{Decimal, Timestamp, Uuid};
+use aspen_tables::scalar::{Date, Decimal, Timestamp, Uuid};
 use aspen_tables::value::Value;
 
 /// A row, or the type of one of its fields.
@@ -115,6 +115,7 @@ scalars! {
     f32: Value::Float(number) => Some(number as f32);
     f64: Value::Float(number) => Some(number);
     Decimal: Value::Decimal(number) => Some(number);
+    Date: Value::Date(date) => Some(date);
     Timestamp: Value::Timestamp(time) => Some(time);
     Uuid: Value::Uuid(id) => Some(id);
     String: Value::Text(text) => Some(text);

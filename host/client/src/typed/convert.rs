@@ -9,7 +9,7 @@ use std::convert::Infallible;
 
 use aspen_core::error_text::debug_is_text;
 use aspen_core::val::Val;
-use aspen_tables::scalar::{Decimal, Timestamp, Uuid};
+use aspen_tables::scalar::{Date, Decimal, Timestamp, Uuid};
 use snafu::Snafu;
 
 /// A value is not of the type that was expected.
@@ -74,6 +74,7 @@ fn kind(val: &Val) -> String {
         Val::Result(_) => "result",
         Val::Flags(_) => "flags",
         Val::Decimal(_) => "decimal",
+        Val::Date(_) => "date",
         Val::Timestamp(_) => "timestamp",
         Val::Uuid(_) => "uuid",
     }
@@ -148,6 +149,7 @@ plain! {
     f64, F64, "f64", f64::from_bits;
     char, Char, "char", char::from;
     Decimal, Decimal, "decimal", Decimal::from;
+    Date, Date, "date", Date::from;
     Timestamp, Timestamp, "timestamp", Timestamp::from;
     Uuid, Uuid, "uuid", Uuid::from;
     String, String, "string", String::from;

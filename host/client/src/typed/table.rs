@@ -3,6 +3,7 @@
 //! ```text
 //! bookings.get("UA1", 7, ReadAt::Latest).await?
 //! bookings.by_status().eq("UA1").eq(Waiting).range(..now).limit(10).all().await?
+//! bookings.by_passenger().any_of(["ann", "bob"]).count().await?
 //! bookings.revenue().eq("UA1").total().await?.sum
 //! bookings.watch().eq("UA1").start(WatchFrom::Now).await?
 //! ```
@@ -23,7 +24,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::handles::Tables;
 use crate::options::ReadAt;
-use crate::tables::{Query, Row, RowChange, RowWatch, Total};
+use crate::tables::{Group, Query, Row, RowChange, RowWatch, Total, any_of};
 use crate::typed::column::{Argument, Column};
 use crate::typed::error::outdated;
 use crate::watch::WatchFrom;
@@ -52,9 +53,10 @@ pub struct Select<Kind, Next> {
 #[derive(Clone, Debug)]
 pub struct Rows<T>(PhantomData<T>);
 
-/// Marks a [`Select`] that reads a sum of type `S`, or a count if `S` is `()`.
+/// Marks a [`Select`] that reads a sum of type `S`, or a count if `S` is `()`. `K` is the type of
+/// a group's key: a tuple, or an untyped list.
 #[derive(Clone, Debug)]
-pub struct Groups<S>(PhantomData<S>);
+pub struct Groups<S, K = Value>(PhantomData<(S, K)>);
 
 /// Marks a [`Select`] that watches rows.
 #[derive(Clone, Debug)]
@@ -89,9 +91,20 @@ impl Table {
 }
 
 impl<Kind, Field, Rest> Select<Kind, (Field, Rest)> {
-    /// Requires the next field to equal `value`.
+    /// Requires the next field to equal `value`, or to contain it if the field is a list.
     pub fn eq(mut self, value: impl Argument<Field>) -> Select<Kind, Rest> {
         self.query.selection.equal.push(value.into_field());
+        self.advance()
+    }
+
+    /// Like [`Self::eq`], for any of several values. The rows are merged in the order of the fields
+    /// that follow. A watch does not accept this condition.
+    pub fn any_of(
+        mut self,
+        values: impl IntoIterator<Item: Argument<Field>>,
+    ) -> Select<Kind, Rest> {
+        let values = values.into_iter().map(Argument::<Field>::into_field);
+        self.query.selection.equal.push(any_of(values));
         self.advance()
     }
 
@@ -101,8 +114,7 @@ impl<Kind, Field, Rest> Select<Kind, (Field, Rest)> {
         self.advance()
     }
 
-    /// Requires the next field to be within `range`. The first field selects a shard, so it needs
-    /// [`Self::eq`].
+    /// Requires the next field to be within `range`. A tag cannot have bounds.
     pub fn range(mut self, range: impl RangeBounds<Field>) -> Select<Kind, ()>
     where
         Field: Argument<Field> + Clone,
@@ -127,6 +139,12 @@ impl<T: Column, Next> Select<Rows<T>, Next> {
     /// Sets the maximum number of rows.
     pub fn limit(mut self, limit: usize) -> Self {
         self.query.limit = Some(limit);
+        self
+    }
+
+    /// Omits the first rows, of which only the keys are read. The limit applies to the rest.
+    pub fn skip(mut self, count: usize) -> Self {
+        self.query.skip = self.query.skip.saturating_add(count);
         self
     }
 
@@ -157,9 +175,21 @@ impl<T: Column, Next> Select<Rows<T>, Next> {
     pub async fn first(self) -> Result<Option<T>, Error> {
         self.limit(1).stream().try_next().await
     }
+
+    /// Returns the number of selected rows in one snapshot, by reading only their keys.
+    pub async fn count(self) -> Result<usize, Error> {
+        let (tables, name) = self.table.open()?;
+        tables.count(name, &self.query, self.at).await
+    }
+
+    /// Returns true if any row is selected.
+    pub async fn exists(self) -> Result<bool, Error> {
+        let (tables, name) = self.table.open()?;
+        tables.exists(name, &self.query, self.at).await
+    }
 }
 
-impl<S: Column, Next> Select<Groups<S>, Next> {
+impl<S: Column, K: Column, Next> Select<Groups<S, K>, Next> {
     /// Reads a historical state.
     pub fn at(self, at: ReadAt) -> Self {
         Self { at, ..self }
@@ -169,8 +199,19 @@ impl<S: Column, Next> Select<Groups<S>, Next> {
     pub async fn total(self) -> Result<Total<S>, Error> {
         let (tables, name) = self.table.open()?;
         let Total { count, sum } = tables.total(name, &self.query, self.at).await?;
-        let mismatch = || outdated("a sum", format!("expected {}", std::any::type_name::<S>()));
-        Ok(Total { count, sum: S::from_field(sum).ok_or_else(mismatch)? })
+        Ok(Total { count, sum: convert_value("a sum", sum)? })
+    }
+
+    /// Returns up to 10,000 selected groups, in the order of the index.
+    pub async fn groups(self) -> Result<Vec<Group<K, S>>, Error> {
+        let (tables, name) = self.table.open()?;
+        let found = tables.groups(name, &self.query, self.at).await?;
+        let mut groups = Vec::with_capacity(found.len());
+        for Group { key, count, sum } in found {
+            let key = convert_value("a group", Value::List(key.into_values()))?;
+            groups.push(Group { key, count, sum: convert_value("a sum", sum)? });
+        }
+        Ok(groups)
     }
 }
 
@@ -198,6 +239,10 @@ impl<T: Column> TypedWatch<T> {
 }
 
 fn convert<T: Column>(row: Row) -> Result<T, Error> {
+    convert_value("a row", row.fields)
+}
+
+fn convert_value<T: Column>(name: &str, value: Value) -> Result<T, Error> {
     let expected = std::any::type_name::<T>();
-    T::from_field(row.fields).ok_or_else(|| outdated("a row", format!("expected {expected}")))
+    T::from_field(value).ok_or_else(|| outdated(name, format!("expected {expected}")))
 }

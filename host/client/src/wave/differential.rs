@@ -33,7 +33,7 @@ fn wave_type(ty: &Type) -> WaveType {
         Type::U64 => WaveType::U64,
         Type::F32 => WaveType::F32,
         Type::F64 => WaveType::F64,
-        Type::Decimal | Type::Timestamp | Type::Uuid => panic!("WAVE has no {ty}"),
+        Type::Decimal | Type::Date | Type::Timestamp | Type::Uuid => panic!("WAVE has no {ty}"),
         Type::Char => WaveType::CHAR,
         Type::String => WaveType::STRING,
         Type::List(element) => WaveType::list(wave_type(element)),
@@ -72,7 +72,7 @@ fn our_val(ty: &Type, value: &Value) -> Val {
         Type::U64 => Val::U64(value.unwrap_u64()),
         Type::F32 => Val::F32(value.unwrap_f32().to_bits()),
         Type::F64 => Val::F64(value.unwrap_f64().to_bits()),
-        Type::Decimal | Type::Timestamp | Type::Uuid => panic!("WAVE has no {ty}"),
+        Type::Decimal | Type::Date | Type::Timestamp | Type::Uuid => panic!("WAVE has no {ty}"),
         Type::Char => Val::Char(value.unwrap_char()),
         Type::String => Val::String(value.unwrap_string().into()),
         ty if ty.is_bytes() => {

@@ -83,6 +83,7 @@ impl WasmValue for Wave {
         String unwrap_string -> Cow<'_, str> {
             Val::String(text) => text.into(),
             Val::Decimal(number) => number.to_string().into(),
+            Val::Date(date) => date.to_string().into(),
             Val::Timestamp(time) => format_timestamp(*time).into(),
             Val::Uuid(id) => id.to_string().into(),
             Val::Bytes(bytes) if is_text(bytes) => String::from_utf8_lossy(bytes)

@@ -7,14 +7,14 @@ use std::borrow::Cow;
 
 use aspen_core::function::{Field, Type, display_case, is_label};
 use aspen_core::val::Val;
-use aspen_tables::scalar::{parse_decimal, parse_timestamp, parse_uuid};
+use aspen_tables::scalar::{parse_date, parse_decimal, parse_timestamp, parse_uuid};
 use wasm_wave::ast::Node;
 use wasm_wave::parser::{ParserError, ParserErrorKind};
 use wasm_wave::untyped::UntypedValue;
 
 /// Parses `text` as a value of type `ty`, or returns an error message.
 pub(super) fn read(ty: &Type, text: &str) -> Result<Val, String> {
-    // Most timestamps, UUIDs and some cases are not WAVE, so a whole argument needs no quotes.
+    // Dates, timestamps, UUIDs and some cases are not WAVE, so a whole argument needs no quotes.
     let bare = if let Type::Option(some) = ty { some } else { ty };
     let is_wave = ["\"", "some", "none"].iter().any(|start| text.trim().starts_with(start));
     let unquoted = match bare {
@@ -107,7 +107,7 @@ fn convert(ty: &Type, node: &Node, src: &str) -> Result<Val, String> {
             Ok(Err(node)) => Err(payload("err", err.as_deref(), node, src)?),
             Err(_) => Ok(flat(ok.as_deref())?),
         }),
-        Type::Decimal | Type::Timestamp | Type::Uuid => {
+        Type::Decimal | Type::Date | Type::Timestamp | Type::Uuid => {
             exact(ty, &node.as_str(src).unwrap_or(src[node.span()].into()))?
         }
         _ => scalar(ty, node, src).ok_or_else(mismatch)?,
@@ -131,6 +131,7 @@ fn case<'a>(node: &'a Node, src: &'a str) -> Result<(Cow<'a, str>, Option<&'a No
 fn exact(ty: &Type, text: &str) -> Result<Val, String> {
     Ok(match ty {
         Type::Decimal => parse_decimal(text)?.into(),
+        Type::Date => parse_date(text)?.into(),
         Type::Timestamp => parse_timestamp(text)?.into(),
         _ => parse_uuid(text)?.into(),
     })

@@ -6,6 +6,7 @@
 //! ```text
 //! @table/memo/{acme}*   covers   @table/memo/row/{acme}...              the rows
 //!                                @table/memo/index/by_text/3/{acme}...  their local index entries
+//!                                @table/memo/index/newest/3/>...|{acme} their table-wide entries
 //!                                @table/memo/sequence/{acme}            their sequence
 //!                                @table/memo/new/{acme}...              their shadows
 //!                                @table/memo/log/{acme}...              their change markers
@@ -14,9 +15,9 @@
 //! ```
 //!
 //! `@table/memo/row/{acme}*` means the same, and `@table/memo/{ac*` covers the tags that start with
-//! `ac`. Guarantees that no key of another tag or table is covered. A global index orders the rows
-//! of all tags, so only a pattern with all rows covers it: `@table/memo/*` or `@table/memo/row/*`.
-//! The key layout is that of `aspen_tables::layout`.
+//! `ac`. Guarantees that no key of another tag or table is covered. A global or table-wide index
+//! orders the rows of all tags, so only a pattern with all rows covers its ranges: `@table/memo/*`
+//! or `@table/memo/row/*`. The key layout is that of `aspen_tables::layout`.
 
 use crate::key::{Pattern, split_table_key};
 
@@ -25,6 +26,10 @@ const TAGGED_PARTS: [&[u8]; 4] = [b"row/", b"new/", b"log/", b"sequence/"];
 
 /// The byte that precedes the tag in an entry of a global index.
 const GLOBAL_ENTRY: u8 = b'=';
+
+/// The first byte of an entry of a table-wide index, and the byte that precedes its tag.
+const TABLE_WIDE_ENTRY: u8 = b'>';
+const TAG_SEPARATOR: u8 = b'|';
 
 /// A use of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,7 +141,10 @@ fn from_tag(rest: &[u8]) -> Option<&[u8]> {
     match rest.strip_prefix(b"index/") {
         Some(index) => {
             // The name and the number of the index come first. A brace in them would be the tag.
-            let tag = after_slash(after_slash(index)?)?;
+            let mut tag = after_slash(after_slash(index)?)?;
+            if tag.first() == Some(&TABLE_WIDE_ENTRY) {
+                tag = &tag[tag.iter().position(|byte| *byte == TAG_SEPARATOR)? + 1..];
+            }
             let skipped = &index[..index.len() - tag.len()];
             (!skipped.contains(&b'{')).then_some(tag)
         }
@@ -175,6 +183,7 @@ mod tests {
             "memo/sequence/{acme}",
             "memo/index/by_text/1f/{acme}*",
             "memo/copy/{1000}/index/by_text/2/{acme}x",
+            "memo/index/newest/2/>x/y|{acme}",
         ];
         let foreign = [
             "memo/*",
@@ -185,6 +194,10 @@ mod tests {
             "memo/index/by_text/*",
             "memo/index/by_text/1/*",
             "memo/index/by_text/1/={acme}",
+            "memo/index/newest/2/>*",
+            "memo/index/newest/2/>x|*",
+            "memo/index/newest/2/>x|{zeta}|{acme}",
+            "memo/index/newest/2/>{zeta}|{acme}",
             "memo/index/by_text/1/{zeta}/1/{acme}",
             "memo/index/{zeta}/1/{acme}",
             "memo/copy/{1000}/*",

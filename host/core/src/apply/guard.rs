@@ -67,6 +67,16 @@ impl View for GuardedView<'_> {
         self.view.scan(range, reverse, visit)
     }
 
+    fn scan_keys(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), HostError> {
+        self.record(self.locks.writer_in(range));
+        self.view.scan_keys(range, reverse, visit)
+    }
+
     fn components(&self) -> &dyn Components {
         self.view.components()
     }

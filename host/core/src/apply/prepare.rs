@@ -122,7 +122,7 @@ fn hold<S: State>(
     if is_coordinator && (all.decision(&txn).is_some() || Locks::is_too_old(&txn, context.time)) {
         return Err(Refusal::AttemptOver);
     }
-    if (is_coordinator && !all.has_capacity_for_decision()) || !all.admits(&pending) {
+    if (is_coordinator && !all.has_capacity_for_decision()) || !all.admits(&txn, &pending) {
         return Err(Refusal::TooManyPrepared);
     }
 

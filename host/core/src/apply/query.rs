@@ -102,6 +102,14 @@ impl View for ReadTrace<'_> {
         self.view.prefetch(keys)
     }
 
+    fn prefetch_ranges(&self, ranges: &[KeyRange], reverse: bool) -> Result<(), HostError> {
+        self.view.prefetch_ranges(ranges, reverse)
+    }
+
+    fn is_distributed(&self) -> bool {
+        self.view.is_distributed()
+    }
+
     fn scan(
         &self,
         range: &KeyRange,

@@ -12,7 +12,10 @@ use crate::apply::timer_writes::{adopt, is_timer};
 use crate::bug::{Bug, is_injected};
 use crate::function::{Call, CallEnd, CallInput, CallResult, Functions, GuestFault};
 use crate::key::{Key, KeyRange, Pattern};
+use crate::limits::CALL_COMMIT_BYTES_MAX;
+use crate::refusal::Refusal;
 use crate::state::{Authority, KeyLimit};
+use crate::transaction::WriteOp;
 use crate::view::{Components, HostError, Record, View};
 
 /// Runs the function of `call` within the call's scope. If the call has no key scope, it is limited
@@ -60,11 +63,27 @@ pub fn call_in_scope(
         };
         fault = adopt(&mut called.writes, call, &authority).err();
     }
+    // The size of the writes is final only now that the timers are complete.
+    if fault.is_none() && exceeds_prepare(&called) {
+        if called.observed.cross_shard {
+            fault = Some(GuestFault::TooManyReads);
+        } else if input.shard.is_none() {
+            // The limit does not apply to this call, which must therefore run in apply.
+            called.end = CallEnd::Refused(Refusal::WrongPath { fuel: called.fuel });
+            called.writes = vec![];
+        }
+    }
     if let Some(fault) = fault {
         called.end = CallEnd::Faulted(fault);
         (called.writes, called.cause) = (vec![], None);
     }
     Ok(called)
+}
+
+/// True if a call's writes and the keys that it read are too large for one log entry.
+fn exceeds_prepare(called: &CallResult) -> bool {
+    let written: usize = called.writes.iter().map(WriteOp::bytes).sum();
+    written > 0 && called.read_key_bytes + written > CALL_COMMIT_BYTES_MAX
 }
 
 /// Returns the patterns of `limit` and `scope` that both of them cover.
@@ -128,6 +147,16 @@ impl View for ScopedView<'_> {
         self.view.prefetch(&allowed.cloned().collect::<Vec<_>>())
     }
 
+    fn prefetch_ranges(&self, ranges: &[KeyRange], reverse: bool) -> Result<(), HostError> {
+        let mut allowed = ranges.to_vec();
+        allowed.retain(|range| !range.is_empty() && self.fault(Pattern::around(range)).is_none());
+        self.view.prefetch_ranges(&allowed, reverse)
+    }
+
+    fn is_distributed(&self) -> bool {
+        self.view.is_distributed()
+    }
+
     fn scan(
         &self,
         range: &KeyRange,
@@ -138,6 +167,18 @@ impl View for ScopedView<'_> {
             return Ok(());
         }
         self.view.scan(range, reverse, visit)
+    }
+
+    fn scan_keys(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), HostError> {
+        if range.is_empty() || !self.admit(self.fault(Pattern::around(range))) {
+            return Ok(());
+        }
+        self.view.scan_keys(range, reverse, visit)
     }
 
     fn components(&self) -> &dyn Components {

@@ -10,7 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Revision, ShardId, Timestamp};
 use crate::key::{Key, KeyRange};
-use crate::limits::{CHANGE_OVERHEAD_BYTES, READ_CACHE_BYTES_MAX, SCAN_PAGE_BYTES};
+use crate::limits::{
+    CALL_READ_BYTES_MAX, CHANGE_OVERHEAD_BYTES, READ_AHEAD_BYTES, READ_CACHE_BYTES_MAX,
+    SCAN_PAGE_BYTES,
+};
 use crate::placement::ShardRouter;
 use crate::range_set::RangeSet;
 use crate::state::Header;
@@ -20,6 +23,11 @@ use crate::view::{Components, HostError, Record, View};
 pub trait Source: Components {
     /// Performs the fetches concurrently, and returns their results in order.
     fn fetch(&self, fetches: Vec<(ShardId, Fetch)>) -> Result<Vec<Fetched>, HostError>;
+
+    /// Returns true if a fetch may have to wait for another node.
+    fn is_distributed(&self) -> bool {
+        true
+    }
 }
 
 /// A read from one shard.
@@ -40,6 +48,10 @@ pub struct Fetched {
     /// True if the size limit was reached.
     pub is_truncated: bool,
 }
+
+/// Maximum number of pages that one round trip prefetches. Each may have a value of the maximum
+/// size, and all must fit in the cache.
+const PREFETCH_PAGES_MAX: usize = 256;
 
 /// Fetched keys and ranges.
 #[derive(Debug)]
@@ -144,16 +156,59 @@ impl ReadCache {
         reverse: bool,
         bytes: usize,
     ) -> Result<KeyRange, HostError> {
-        let mut part = match self.complete.first_part(range, reverse) {
+        let part = match self.complete.first_part(range, reverse) {
             Ok(cached) => return Ok(cached),
             Err(missing) => missing,
         };
-        let shards = self.router.range_shards(&part);
+        let pages = self.fetch(source, self.page_fetches(&part, reverse, bytes))?;
+        Ok(self.insert_pages(part, reverse, pages))
+    }
+
+    /// Fetches a first page of each range that has none, in few round trips. It stops early if the
+    /// pages are large.
+    pub fn prefetch_ranges(
+        &mut self,
+        source: &dyn Source,
+        ranges: &[KeyRange],
+        reverse: bool,
+    ) -> Result<(), HostError> {
+        let mut ranges = ranges.iter().filter(|range| !range.is_empty()).peekable();
+        while ranges.peek().is_some() && self.bytes < CALL_READ_BYTES_MAX {
+            let mut parts = vec![];
+            let mut fetches = vec![];
+            while fetches.len() < PREFETCH_PAGES_MAX
+                && let Some(range) = ranges.next()
+            {
+                // A range on all shards would exceed the limit.
+                if let Err(part) = self.complete.first_part(range, reverse)
+                    && self.router.range_shard(&part).is_some()
+                {
+                    fetches.extend(self.page_fetches(&part, reverse, READ_AHEAD_BYTES / 4));
+                    parts.push(part);
+                }
+            }
+            for (part, page) in parts.into_iter().zip(self.fetch(source, fetches)?) {
+                self.insert_pages(part, reverse, vec![page]);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the fetches of about `bytes` from the start of `part` on each of its shards.
+    fn page_fetches(&self, part: &KeyRange, reverse: bool, bytes: usize) -> Vec<(ShardId, Fetch)> {
+        let shards = self.router.range_shards(part);
         let bytes = bytes.min(SCAN_PAGE_BYTES / shards.len()) as u32;
         let page = Fetch::Page { range: part.clone(), reverse, bytes };
-        let fetches = shards.into_iter().map(|shard| (shard, page.clone())).collect();
-        let pages = self.fetch(source, fetches)?;
+        shards.into_iter().map(|shard| (shard, page.clone())).collect()
+    }
 
+    /// Adds the results of [`Self::page_fetches`], and returns the part that they complete.
+    fn insert_pages(
+        &mut self,
+        mut part: KeyRange,
+        reverse: bool,
+        pages: Vec<(ShardId, Fetched)>,
+    ) -> KeyRange {
         // The part is complete only as far as every shard's page reaches.
         for (_, page) in &pages {
             if page.is_truncated
@@ -167,7 +222,7 @@ impl ReadCache {
             self.insert(shard, page);
         }
         self.complete.insert(&part);
-        Ok(part)
+        part
     }
 
     /// True if further fetches fail.
@@ -175,7 +230,8 @@ impl ReadCache {
         self.bytes > READ_CACHE_BYTES_MAX
     }
 
-    fn has(&self, key: &Key) -> bool {
+    /// True if reading `key` needs no fetch.
+    pub(super) fn has(&self, key: &Key) -> bool {
         self.records.contains_key(key) || self.complete.contains(key.as_bytes())
     }
 

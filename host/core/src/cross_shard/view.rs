@@ -15,6 +15,10 @@ use crate::range_set::RangeSet;
 use crate::two_phase::RangeDigest;
 use crate::view::{Components, HostError, Record, View};
 
+/// Maximum number of keys that one round trip fetches to repeat a run's reads. With small records,
+/// this many fill a response.
+const REREAD_KEYS_MAX: usize = 4096;
+
 /// The view for one run of a function.
 pub struct GroupView<'a> {
     source: &'a dyn Source,
@@ -69,6 +73,11 @@ impl<'a> GroupView<'a> {
     /// Repeats the reads of an earlier run, and returns their current footprint.
     pub fn reread(self, earlier: &Footprint) -> Result<Footprint, HostError> {
         for key in earlier.keys.keys() {
+            // A large call's records take several responses, but must not take one for each key.
+            if !self.cache.borrow().has(key) {
+                let next = earlier.keys.range::<Key, _>(key..).take(REREAD_KEYS_MAX);
+                self.cache.borrow_mut().prefetch(self.source, next.map(|(key, _)| key))?;
+            }
             self.get(key)?;
         }
         for (range, digests) in &earlier.ranges {
@@ -109,6 +118,14 @@ impl View for GroupView<'_> {
 
     fn prefetch(&self, keys: &[Key]) -> Result<(), HostError> {
         self.cache.borrow_mut().prefetch(self.source, keys)
+    }
+
+    fn prefetch_ranges(&self, ranges: &[KeyRange], reverse: bool) -> Result<(), HostError> {
+        self.cache.borrow_mut().prefetch_ranges(self.source, ranges, reverse)
+    }
+
+    fn is_distributed(&self) -> bool {
+        self.source.is_distributed()
     }
 
     fn scan(

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::access::table_tag;
 use crate::key::Pattern;
 use crate::limits::{
-    CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX,
-    VAL_NODES_MAX, VALS_BYTES_MAX,
+    CALL_COMMIT_BYTES_MAX, CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX,
+    CALL_WRITES_MAX, TXN_BYTES_MAX, VAL_NODES_MAX, VALS_BYTES_MAX,
 };
 use crate::placement::{TABLE_PREFIX, table_name};
 
@@ -114,14 +114,15 @@ impl fmt::Display for GuestFault {
             }
             Self::TooManyWrites => write!(
                 f,
-                "wrote more than {TXN_OPS_MAX} keys or {TXN_BYTES_MAX} bytes, where a row and each \
-                 of its index entries is a key: split the work into several calls"
+                "wrote more than {CALL_WRITES_MAX} keys or {TXN_BYTES_MAX} bytes, where a row and \
+                 each of its index entries is a key: split the work into several calls"
             ),
             Self::KeyOrValueLength => write!(f, "used a key or value with an invalid length"),
             Self::TooManyReads => write!(
                 f,
                 "exceeded the limits of a cross-shard call: {CALL_READS_MAX} reads, \
-                 {CALL_READ_KEYS_BYTES_MAX} bytes of keys and {CALL_READ_BYTES_MAX} of records"
+                 {CALL_READ_KEYS_BYTES_MAX} bytes of keys ({CALL_COMMIT_BYTES_MAX} together with \
+                 its writes) and {CALL_READ_BYTES_MAX} of records"
             ),
             Self::OtherTag { keys } => write!(
                 f,

@@ -66,6 +66,8 @@ pub struct CallResult {
     pub fuel: Fuel,
     /// The writes, one per key, in key order. Empty unless the call returned successfully.
     pub writes: Vec<WriteOp>,
+    /// The total size of the keys and range bounds that the call read, in bytes.
+    pub read_key_bytes: usize,
     /// Log lines, limited in size and not replicated.
     pub log: Vec<String>,
     /// A description of the fault's cause, if known. The wording may differ between replicas.
@@ -94,6 +96,7 @@ impl CallResult {
             end: CallEnd::Refused(refusal),
             fuel: Fuel::default(),
             writes: vec![],
+            read_key_bytes: 0,
             log: vec![],
             cause: None,
             observed: Observed::default(),

@@ -130,12 +130,14 @@ pub enum Type {
     Timestamp,
     /// `uuid` of `aspen:function/types`
     Uuid,
+    /// `date` of `aspen:function/types`
+    Date,
 }
 
 impl Type {
     /// Returns a record, or the type of `aspen:function/types` that has these fields.
     pub fn record(fields: Vec<Field>) -> Type {
-        let mut known = [Type::Decimal, Type::Timestamp, Type::Uuid].into_iter();
+        let mut known = [Type::Decimal, Type::Date, Type::Timestamp, Type::Uuid].into_iter();
         known.find(|ty| ty.carrier().as_slice() == fields).unwrap_or(Type::Record(fields))
     }
 
@@ -143,6 +145,7 @@ impl Type {
     pub fn carrier(&self) -> Option<Field> {
         let (name, ty) = match self {
             Type::Decimal => ("decimal-text", Type::String),
+            Type::Date => ("date-text", Type::String),
             Type::Timestamp => ("unix-micros", Type::S64),
             Type::Uuid => ("uuid-text", Type::String),
             _ => return None,
@@ -210,6 +213,7 @@ impl fmt::Display for Type {
             Type::Char => f.write_str("char"),
             Type::String => f.write_str("string"),
             Type::Decimal => f.write_str("decimal"),
+            Type::Date => f.write_str("date"),
             Type::Timestamp => f.write_str("timestamp"),
             Type::Uuid => f.write_str("uuid"),
             Type::List(element) => write!(f, "list<{element}>"),

@@ -154,10 +154,13 @@ impl Locks {
         (writes as u64, self.bytes.total() as u64)
     }
 
-    /// True if an attempt is within the resource share of its owner.
-    pub fn admits(&self, attempt: &PendingPrepare) -> bool {
+    /// True if an attempt is within the resource share of its owner, once it has replaced the
+    /// reservation of `txn`.
+    pub fn admits(&self, txn: &TxnId, attempt: &PendingPrepare) -> bool {
+        let replaced = self.prepared(txn).filter(|held| held.owner == attempt.owner);
+        let more = attempt.bytes().saturating_sub(replaced.map_or(0, |held| held.bytes()));
         self.prepares.admits(attempt.owner, 1, PREPARED_MAX)
-            && self.bytes.admits(attempt.owner, attempt.bytes(), PREPARED_BYTES_MAX)
+            && self.bytes.admits(attempt.owner, more, PREPARED_BYTES_MAX)
     }
 
     /// Returns a copy of the locks alone, without decisions or accounting, in constant time.

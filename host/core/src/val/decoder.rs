@@ -12,7 +12,7 @@ use crate::val::error::{
     DeepSnafu, FORMAT, FormatSnafu, LargeSnafu, MalformedSnafu, ManySnafu, ShortSnafu,
     TrailingSnafu, ValError,
 };
-use crate::val::value::{Val, timestamp};
+use crate::val::value::{Val, date, timestamp};
 
 /// Decodes the bytes that [`crate::val::encode_vals`] wrote.
 pub fn decode_vals(bytes: &Bytes) -> Result<Vec<Val>, ValError> {
@@ -159,6 +159,7 @@ impl<'a> Decoder<'a> {
             23 => Val::Decimal(self.decimal()?),
             24 => Val::Timestamp(timestamp(self.signed()?).context(MalformedSnafu)?),
             25 => Val::Uuid(Uuid::from_slice(self.take(16)?).ok().context(MalformedSnafu)?),
+            26 => Val::Date(date(self.unsigned()?).context(MalformedSnafu)?),
             _ => return MalformedSnafu.fail(),
         })
     }

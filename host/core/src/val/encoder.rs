@@ -1,11 +1,14 @@
 //! Value encoding; `val.rs` describes the format.
 
 use bytes::{BufMut, Bytes};
+use chrono::Datelike;
 use snafu::ensure;
 
 use crate::limits::{VAL_DEPTH_MAX, VAL_NODES_MAX, VALS_BYTES_MAX};
-use crate::val::error::{DeepSnafu, FORMAT, LargeSnafu, ManySnafu, TimestampSnafu, ValError};
-use crate::val::value::{Val, timestamp};
+use crate::val::error::{
+    DateSnafu, DeepSnafu, FORMAT, LargeSnafu, ManySnafu, TimestampSnafu, ValError,
+};
+use crate::val::value::{Val, date, timestamp};
 
 /// Encodes values: the arguments of a call, or its result.
 pub fn encode_vals(vals: &[Val]) -> Result<Bytes, ValError> {
@@ -177,6 +180,11 @@ impl ValEncoder {
                 self.signed(24, time.timestamp_micros());
             }
             Val::Uuid(id) => self.out.extend([25].iter().chain(id.as_bytes())),
+            Val::Date(day) => {
+                let number = day.num_days_from_ce();
+                ensure!(date(number).is_some(), DateSnafu);
+                self.unsigned(26, number.unsigned_abs().into());
+            }
             #[expect(clippy::unreachable, reason = "the only caller matches the other variants")]
             _ => unreachable!("`val` encodes all other values"),
         }

@@ -30,6 +30,9 @@ pub enum ValError {
     /// A timestamp cannot be represented exactly.
     #[snafu(display("a timestamp must be in whole microseconds and in the years 1 to 9999"))]
     Timestamp,
+    /// A date is out of range.
+    #[snafu(display("a date must be in the years 1 to 9999"))]
+    Date,
     /// The value is nested too deeply.
     #[snafu(display("values are nested more than {VAL_DEPTH_MAX} levels deep"))]
     Deep,

@@ -6,7 +6,7 @@
 //! conversion (`aspen-client`).
 
 use bytes::Bytes;
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, NaiveDate, Utc};
 use rust_decimal::Decimal;
 use uuid::Uuid;
 
@@ -71,6 +71,7 @@ plain! {
     f64, F64, f64::to_bits;
     char, Char, char::from;
     Decimal, Decimal, Decimal::from;
+    NaiveDate, Date, NaiveDate::from;
     DateTime<Utc>, Timestamp, DateTime::from;
     Uuid, Uuid, Uuid::from;
     String, String, String::from;

@@ -4,7 +4,7 @@
 //! [`crate::function::Type`].
 
 use bytes::Bytes;
-use chrono::{DateTime, Datelike, Utc};
+use chrono::{DateTime, Datelike, NaiveDate, Utc};
 use rust_decimal::Decimal;
 use uuid::Uuid;
 
@@ -61,6 +61,13 @@ pub enum Val {
     Timestamp(DateTime<Utc>),
     /// `uuid`
     Uuid(Uuid),
+    /// `date`: a day in the years 1 to 9999
+    Date(NaiveDate),
+}
+
+/// Returns the date of this day, if it is in range. 0001-01-01 is day 1.
+pub(super) fn date(day: i32) -> Option<NaiveDate> {
+    NaiveDate::from_num_days_from_ce_opt(day).filter(|date| (1..=9999).contains(&date.year()))
 }
 
 /// Returns the timestamp at this many microseconds since 1970, if it is in range.

@@ -77,6 +77,7 @@ impl Functions for Native {
             end,
             fuel: Fuel::new(7),
             writes,
+            read_key_bytes: 0,
             log: vec![],
             cause: None,
             observed: Default::default(),

@@ -20,11 +20,12 @@ pub(super) const UTF16_TAG: u32 = 1 << 31;
 const NAN_32: u32 = 0x7fc0_0000;
 const NAN_64: u64 = 0x7ff8_0000_0000_0000;
 
-/// Returns the decimal, timestamp or UUID type that a record carries (`Type::carrier`), if any.
+/// Returns the type of `aspen:function/types` that a record carries (`Type::carrier`), if any.
 pub(super) fn carried_type(record: &TypeRecord) -> Option<Type> {
     let [field] = &*record.fields else { return None };
     match (&*field.name, field.ty) {
         ("decimal-text", InterfaceType::String) => Some(Type::Decimal),
+        ("date-text", InterfaceType::String) => Some(Type::Date),
         ("unix-micros", InterfaceType::S64) => Some(Type::Timestamp),
         ("uuid-text", InterfaceType::String) => Some(Type::Uuid),
         _ => None,

@@ -71,6 +71,7 @@ fn count<'t>(val: &Val, ty: &'t Type, indexes: &mut CaseIndexes<'t>) -> Option<u
         | (Val::Char(_), Type::Char)
         | (Val::String(_), Type::String)
         | (Val::Decimal(_), Type::Decimal)
+        | (Val::Date(_), Type::Date)
         | (Val::Timestamp(_), Type::Timestamp)
         | (Val::Uuid(_), Type::Uuid)
         | (Val::Option(None), Type::Option(_)) => 0,

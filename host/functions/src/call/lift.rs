@@ -228,10 +228,11 @@ impl<'a> Reader<'a> {
         Ok(char::decode_utf16(units).collect::<Result<_, _>>()?)
     }
 
-    /// Reads a decimal, a timestamp or a UUID.
+    /// Reads a decimal, a date, a timestamp or a UUID.
     fn exact(&self, ty: &Type, bytes: &[u8]) -> Result<Val> {
         let val = match ty {
             Type::Decimal => scalar::parse_decimal(&self.string(bytes)?).ok().map(Val::from),
+            Type::Date => scalar::date_of(&self.string(bytes)?).map(Val::from),
             Type::Uuid => scalar::parse_uuid(&self.string(bytes)?).ok().map(Val::from),
             _ => scalar::from_micros(number(bytes).cast_signed()).map(Val::from),
         };

@@ -163,6 +163,7 @@ fn shape_of<'a, T>(
         (Val::Bytes(bytes), _) => Shape::Span(write_block(cx, bytes, 1)?, bytes.len() as u32),
         // A record of one field has the layout of that field.
         (Val::Decimal(number), _) => write_string(cx, &number.to_string())?,
+        (Val::Date(date), _) => write_string(cx, &date.to_string())?,
         (Val::Uuid(id), _) => write_string(cx, &id.to_string())?,
         (Val::List(items), InterfaceType::List(index)) => {
             let ty = types[index].element;

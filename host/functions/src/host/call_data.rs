@@ -48,7 +48,7 @@ impl ErasedView {
 /// The per-call data in wasmtime's store.
 pub(crate) struct CallData {
     view: ErasedView,
-    reads: ReadMeter,
+    pub reads: ReadMeter,
     routing_key: Vec<u8>,
     /// The shard of the routing key.
     pub home: ShardId,
@@ -157,6 +157,11 @@ impl CallData {
         self.check_access(is_local, || Pattern::around(range), || self.router.range_shard(range))
     }
 
+    /// True if the call may access keys without its tag.
+    pub(crate) fn may_cross_shards(&self) -> bool {
+        self.observed.cross_shard || self.routing_key.is_empty()
+    }
+
     /// True for a key that belongs to all tags of the call's shard.
     fn is_shared(&self, key: &[u8]) -> bool {
         is_shared_key(key) && self.router.shard(key) == self.home
@@ -172,7 +177,7 @@ impl CallData {
         if is_local {
             return Ok(());
         }
-        if !self.observed.cross_shard && !self.routing_key.is_empty() {
+        if !self.may_cross_shards() {
             return Err(GuestFault::OtherTag { keys: keys() }.into());
         }
         if self.shard.is_none() || self.shard == shard() {

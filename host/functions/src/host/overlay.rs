@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use aspen_core::function::GuestFault;
 use aspen_core::ids::{LeaseId, Revision};
 use aspen_core::key::{Key, KeyRange, Value};
-use aspen_core::limits::{TXN_BYTES_MAX, TXN_OPS_MAX};
+use aspen_core::limits::{CALL_WRITES_MAX, TXN_BYTES_MAX};
 use aspen_core::placement::is_change_marker;
 use aspen_core::transaction::{Expiry, WriteOp};
 use aspen_core::view::{HostError, Record, View};
@@ -97,7 +97,7 @@ impl Overlay {
             self.markers += 1;
         }
         self.writes.insert(key, value);
-        if self.markers.max(self.writes.len() - self.markers) > TXN_OPS_MAX
+        if self.markers.max(self.writes.len() - self.markers) > CALL_WRITES_MAX
             || self.bytes > TXN_BYTES_MAX
         {
             return Err(GuestFault::TooManyWrites.into());
@@ -176,8 +176,10 @@ mod tests {
     #[test]
     fn writes_are_bounded_in_number_and_bytes() {
         let mut overlay = Overlay::new(Revision::new(1));
-        for at in 0..TXN_OPS_MAX {
+        for at in 0..CALL_WRITES_MAX {
             overlay.put(key(&at.to_string()), value("")).unwrap();
+            // Change markers have a limit of their own.
+            overlay.put(key(&format!("@table/item/log/{{a}}{at}")), value("")).unwrap();
         }
         assert!(overlay.put(key("0"), value("again")).is_ok());
         assert!(overlay.put(key("one more"), value("")).is_err());

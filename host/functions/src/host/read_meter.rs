@@ -36,6 +36,11 @@ impl ReadMeter {
             || self.record_bytes.get() > CALL_READ_BYTES_MAX
     }
 
+    /// Returns the total size of the keys and range bounds that were read.
+    pub(crate) fn key_bytes(&self) -> usize {
+        self.key_bytes.get()
+    }
+
     fn count(&self, key_bytes: usize, record_bytes: usize) {
         self.reads.update(|reads| reads + 1);
         self.key_bytes.update(|bytes| bytes + key_bytes);
@@ -55,6 +60,14 @@ impl View for MeteredView<'_> {
         self.inner.prefetch(keys)
     }
 
+    fn prefetch_ranges(&self, ranges: &[KeyRange], reverse: bool) -> Result<(), HostError> {
+        self.inner.prefetch_ranges(ranges, reverse)
+    }
+
+    fn is_distributed(&self) -> bool {
+        self.inner.is_distributed()
+    }
+
     fn scan(
         &self,
         range: &KeyRange,
@@ -66,6 +79,19 @@ impl View for MeteredView<'_> {
             let continues = visit(key, record);
             // The key at which a scan stops becomes a bound of the range to validate.
             self.meter.count(if continues { 0 } else { key.len() }, bytes);
+            continues
+        })
+    }
+
+    fn scan_keys(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), HostError> {
+        self.inner.scan_keys(range, reverse, &mut |key| {
+            let continues = visit(key);
+            self.meter.count(if continues { 0 } else { key.len() }, key.len());
             continues
         })
     }

@@ -58,6 +58,43 @@ pub(super) fn visit(
     merge.finish()
 }
 
+/// Calls `visit` with the keys of `range` until it returns false, without reading their values.
+/// Calls `pay` for every key, including one that the call has deleted.
+pub(super) fn visit_keys(
+    overlay: &Overlay,
+    view: &dyn View,
+    range: &KeyRange,
+    reverse: bool,
+    pay: &mut dyn FnMut(usize) -> Result<(), CallStop>,
+    visit: &mut dyn FnMut(&[u8]) -> bool,
+) -> Result<(), CallStop> {
+    if range.is_empty() {
+        return Ok(());
+    }
+    let mut writes = overlay.writes_in(range, reverse).peekable();
+    let mut paid = Ok(());
+    let mut step = |key: &[u8], exists: bool| {
+        paid = pay(key.len());
+        paid.is_ok() && (!exists || visit(key))
+    };
+    let mut continues = true;
+    view.scan_keys(range, reverse, &mut |stored| {
+        let is_due = |key: &[u8]| if reverse { key >= stored } else { key <= stored };
+        while let Some((key, value)) = writes.next_if(|(key, _)| is_due(key.as_bytes())) {
+            continues = step(key.as_bytes(), value.is_some());
+            if !continues || key.as_bytes() == stored {
+                return continues;
+            }
+        }
+        continues = step(stored, true);
+        continues
+    })?;
+    while continues && let Some((key, value)) = writes.next() {
+        continues = step(key.as_bytes(), value.is_some());
+    }
+    paid
+}
+
 /// Merges the stored keys of a range, as the view visits them, with the call's writes.
 struct Merge<'a, W: Iterator<Item = Write<'a>>> {
     overlay: &'a Overlay,
@@ -256,6 +293,14 @@ mod tests {
             }
             let plain = Overlay::new(Revision::new(9));
             let applied = scan(&plain, &after, &range, reverse, limit, &mut |_| Ok(())).unwrap();
+            let mut keys = vec![];
+            visit_keys(&overlay, &model, &range, reverse, &mut |_| Ok(()), &mut |key| {
+                keys.push(key.to_vec());
+                keys.len() <= limit
+            })
+            .unwrap();
+            prop_assert_eq!(keys.len() > limit, applied.more);
+            prop_assert!(keys.iter().take(limit).eq(applied.items.iter().map(|(key, _)| key)));
             prop_assert_eq!(merged, applied);
         }
     }

@@ -3,6 +3,7 @@
 //! Guarantees that tables are subject to the same shard checks, key scopes, locks and write limits
 //! as plain keys, and that values are charged before they are decoded.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,12 +13,12 @@ use aspen_core::key::{Key, KeyRange, Value};
 use aspen_core::limits::{KEY_BYTES_MAX, SCAN_ENTRIES_MAX, VALUE_BYTES_MAX};
 use aspen_core::placement::{copy_shard, copy_tag, descriptor_key};
 use aspen_core::view::Record;
-use aspen_tables::TableErrorKind;
 use aspen_tables::descriptor::{Descriptor, unregistered};
 use aspen_tables::guest::{self, Operation};
 use aspen_tables::layout::Cell;
 use aspen_tables::limits::{PAGE_ROWS_MAX, ROW_BYTES_MAX, ROW_KEY_BYTES_MAX};
-use aspen_tables::store::{CallStore, Page, Store};
+use aspen_tables::store::{CallStore, Counted, Page, Store};
+use aspen_tables::{Constraint, TableErrorKind};
 use wasmtime::StoreContextMut;
 use wasmtime::component::{ComponentType, Lift, Lower, WasmList, WasmStr};
 
@@ -25,10 +26,10 @@ use super::call_data::CallData;
 use super::call_stop::CallStop;
 use super::declared_table::DeclaredTable;
 use super::imports::leave_fuel;
-use super::scan::visit;
+use super::scan::{visit, visit_keys};
 use crate::profile::prices::{
-    BYTE_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, SCHEMA_BYTE_FUEL, TABLE_FIELD_FUEL,
-    TABLE_VALUE_FUEL,
+    BYTE_FUEL, COUNTED_KEY_FUEL, HOST_CALL_FUEL, SCAN_ENTRY_FUEL, SCAN_FUEL, SCHEMA_BYTE_FUEL,
+    TABLE_FIELD_FUEL, TABLE_VALUE_FUEL,
 };
 
 const _: () = assert!(ROW_KEY_BYTES_MAX == KEY_BYTES_MAX && PAGE_ROWS_MAX == SCAN_ENTRIES_MAX);
@@ -57,7 +58,11 @@ operations!(
     Scan = "scan",
     Total = "total",
     NextId = "next-id",
-    GetMany = "get-many"
+    GetMany = "get-many",
+    Count = "count",
+    Groups = "groups",
+    DeleteMany = "delete-many",
+    Patch = "patch"
 );
 
 #[derive(ComponentType, Lower)]
@@ -66,9 +71,17 @@ pub(super) enum GuestError {
     #[component(name = "invalid")]
     Invalid(String),
     #[component(name = "duplicate")]
-    Duplicate(String),
+    Duplicate(GuestViolation),
     #[component(name = "not-found")]
     NotFound(String),
+}
+
+#[derive(ComponentType, Lower)]
+#[component(record)]
+pub(super) struct GuestViolation {
+    message: String,
+    index: Option<String>,
+    fields: Vec<String>,
 }
 
 pub(super) fn execute(
@@ -108,15 +121,18 @@ fn deliver(
     match result {
         Ok(output) => fuel.charge(0, output.len()).map(|()| Ok(output)),
         Err(CallStop::Table(error)) => {
-            let variant = match error.kind() {
-                TableErrorKind::Invalid => GuestError::Invalid,
-                TableErrorKind::Duplicate => GuestError::Duplicate,
-                TableErrorKind::NotFound => GuestError::NotFound,
+            let message = error.to_string();
+            // A message may quote a type, which is as slow to format as to parse.
+            let price = SCHEMA_BYTE_FUEL * message.len() as u64;
+            let rejection = match (error.kind(), error.constraint().cloned()) {
+                (TableErrorKind::Invalid, _) => GuestError::Invalid(message),
+                (TableErrorKind::NotFound, _) => GuestError::NotFound(message),
+                (_, Some(Constraint { index, fields })) => {
+                    GuestError::Duplicate(GuestViolation { message, index, fields })
+                }
                 _ => return Err(error.into()),
             };
-            // A message may quote a type, which is as slow to format as to parse.
-            let message = String::from(error);
-            fuel.charge(SCHEMA_BYTE_FUEL * message.len() as u64, 0).map(|()| Err(variant(message)))
+            fuel.charge(price, 0).map(|()| Err(rejection))
         }
         Err(stop) => Err(stop),
     }
@@ -151,6 +167,20 @@ impl Access<'_> {
     fn descriptor_key(&self, shard: ShardId) -> Result<Key, CallStop> {
         descriptor_key(&self.table.schema.name, shard)
             .map_err(|it| CallStop::Length(it.to_string()))
+    }
+
+    /// Returns the keys of the descriptors on these shards that the call has not read yet.
+    fn unread_descriptors(
+        &self,
+        shards: impl Iterator<Item = ShardId>,
+    ) -> Result<Vec<Key>, CallStop> {
+        let mut unread = BTreeSet::from_iter(shards);
+        for ((position, shard), _) in &self.call.descriptors {
+            if *position == self.position {
+                unread.remove(shard);
+            }
+        }
+        unread.into_iter().map(|shard| self.descriptor_key(shard)).collect()
     }
 
     fn read_descriptor(&mut self, shard: ShardId) -> Result<Arc<Descriptor>, CallStop> {
@@ -197,14 +227,12 @@ impl Store for Access<'_> {
     }
 
     fn prefetch<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) -> Result<(), CallStop> {
-        if self.call.shard.is_some() {
+        if !self.is_distributed() {
             return Ok(());
         }
-        let mut all = vec![];
         // An invalid key stops the call when it is read, as it does in apply.
-        for key in keys.filter_map(|key| self.call.key(key).ok()) {
-            all.extend([self.descriptor_key(self.shard(key.as_bytes()))?, key]);
-        }
+        let mut all: Vec<Key> = keys.filter_map(|key| self.call.key(key).ok()).collect();
+        all.extend(self.unread_descriptors(all.iter().map(|key| self.shard(key.as_bytes())))?);
         Ok(self.call.view().inner.prefetch(&all)?)
     }
 
@@ -218,6 +246,46 @@ impl CallStore for Access<'_> {
         let table = self.read_descriptor(self.shard(key))?;
         // This runs once per row.
         self.fuel.charge(TABLE_FIELD_FUEL * table.fields.len() as u64, 0).map(|()| table)
+    }
+
+    fn all_descriptors(&mut self) -> Result<Vec<Arc<Descriptor>>, CallStop> {
+        // In apply, the scan that follows stops the call unless there is only one shard.
+        let shards: Vec<ShardId> = match self.call.shard {
+            Some(shard) => vec![shard],
+            None => self.call.router.all().collect(),
+        };
+        if self.is_distributed() {
+            self.call.view().inner.prefetch(&self.unread_descriptors(shards.iter().copied())?)?;
+        }
+        shards.into_iter().map(|shard| self.read_descriptor(shard)).collect()
+    }
+
+    fn is_distributed(&self) -> bool {
+        self.call.view().inner.is_distributed()
+    }
+
+    fn prefetch_descriptors<'a>(
+        &mut self,
+        keys: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<(), CallStop> {
+        if !self.is_distributed() {
+            return Ok(());
+        }
+        let descriptors = self.unread_descriptors(keys.map(|key| self.shard(key)))?;
+        Ok(self.call.view().inner.prefetch(&descriptors)?)
+    }
+
+    fn prefetch_ranges(
+        &mut self,
+        ranges: impl Iterator<Item = Range<Vec<u8>>>,
+        reverse: bool,
+    ) -> Result<(), CallStop> {
+        // A call that is confined to its tag stops at the first range of another.
+        if !self.is_distributed() || !self.call.may_cross_shards() {
+            return Ok(());
+        }
+        let ranges: Vec<KeyRange> = ranges.map(KeyRange::from).collect();
+        Ok(self.call.view().inner.prefetch_ranges(&ranges, reverse)?)
     }
 
     fn copy_tag(&self) -> &'static str {
@@ -244,5 +312,31 @@ impl CallStore for Access<'_> {
         let more = visit(&self.call.overlay, view, &range, reverse, limit, &mut pay, &mut add)?;
         page.more = more;
         Ok(page)
+    }
+
+    fn count(
+        &mut self,
+        range: &Range<Vec<u8>>,
+        reverse: bool,
+        limit: usize,
+    ) -> Result<Counted, CallStop> {
+        self.fuel.charge(SCAN_FUEL, range.start.len() + range.end.len())?;
+        let range = KeyRange::from(&range.start..&range.end);
+        self.call.check_range(&range)?;
+        let call = &*self.call;
+        let mut pay = |bytes| {
+            call.check_reads()?;
+            self.fuel.charge(COUNTED_KEY_FUEL, bytes)
+        };
+        let mut counted = Counted::default();
+        let mut add = |key: &[u8]| {
+            counted.keys += 1;
+            if counted.keys == limit {
+                counted.last = Some(key.into());
+            }
+            counted.keys < limit
+        };
+        visit_keys(&call.overlay, &call.view(), &range, reverse, &mut pay, &mut add)?;
+        Ok(counted)
     }
 }

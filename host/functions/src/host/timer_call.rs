@@ -253,6 +253,7 @@ fn scalar(ty: &Type, token: Token<'_>) -> Option<Val> {
         (Type::Decimal, _) => {
             Decimal::try_from_i128_with_scale(token.to_integer()?, 0).ok()?.into()
         }
+        (Type::Date, Token::Text(text)) => exact::date_of(text)?.into(),
         (Type::Timestamp, Token::Text(text)) => exact::parse_timestamp(text).ok()?.into(),
         (Type::Timestamp, _) => exact::from_micros(token.to_integer()?.try_into().ok()?)?.into(),
         (Type::Uuid, Token::Text(text)) => exact::parse_uuid(text).ok()?.into(),
@@ -364,6 +365,12 @@ mod tests {
             Decimal::from(7).into(),
             &[&[Text("7.0")], &[seven]],
             &[&[Float(7.0)]],
+        );
+        check(
+            Type::Date,
+            exact::parse_date("2030-01-31").unwrap().into(),
+            &[&[Text("2030-01-31")], &[Map(1), Text("dateText"), Text("2030-01-31")]],
+            &[&[seven], &[Text("2030-02-30")], &[Text("2030-01-31T00:00:00Z")]],
         );
         check(
             Type::Timestamp,

@@ -96,7 +96,7 @@ pub const LARGE_SHARED_SLOTS: u64 =
 /// memory limit.
 pub const COPY_OUT_MAX: usize = GUEST_MEMORY_BYTES_MAX;
 
-/// Maximum number of keys in one `get-many`. Equal to the number of keys that a call may write.
+/// Maximum number of keys in one `get-many`. Equal to the limit for a client's request.
 pub const GET_MANY_KEYS_MAX: usize = TXN_OPS_MAX;
 
 /// Size of a guest memory page.

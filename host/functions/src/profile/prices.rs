@@ -26,6 +26,9 @@ pub const SCAN_FUEL: u64 = 3_000;
 /// Fuel charged per key visited by a scan.
 pub const SCAN_ENTRY_FUEL: u64 = 1_500;
 
+/// Fuel charged per key that a table operation counts or skips, without reading its value.
+pub const COUNTED_KEY_FUEL: u64 = 750;
+
 /// Fuel charged per value that a table operation decodes: in keys, in index entries, and in rows
 /// that a function does not write in the stored encoding.
 pub const TABLE_VALUE_FUEL: u64 = 200;

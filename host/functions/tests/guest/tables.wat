@@ -4,10 +4,14 @@
         (export "delete" (func (param "key" (list u8)) (result bool)))
         (export "put" (func (param "key" (list u8)) (param "value" (list u8))))))
     (import "aspen:function/tables@0.1.0" (instance $tables
-        (type $o (enum "get" "insert" "update" "upsert" "delete" "scan" "total" "next-id" "get-many"))
+        (type $o (enum "get" "insert" "update" "upsert" "delete" "scan" "total" "next-id" "get-many"
+            "count" "groups" "delete-many" "patch"))
         (export "operation" (type $operation (eq $o)))
+        (type $v (record
+            (field "message" string) (field "index" (option string)) (field "fields" (list string))))
+        (export "violation" (type $violation (eq $v)))
         (type $e (variant
-            (case "invalid" string) (case "duplicate" string) (case "not-found" string)))
+            (case "invalid" string) (case "duplicate" $violation) (case "not-found" string)))
         (export "table-error" (type $error (eq $e)))
         (export "execute" (func (param "table" string) (param "operation" $operation)
             (param "input" (list u8)) (result (result (list u8) (error $error)))))))
@@ -15,6 +19,7 @@
         (memory (export "m") 4)
         (global $next (mut i32) (i32.const 64))
         (func (export "realloc") (param i32 i32 i32 i32) (result i32)
+            (global.set $next (i32.and (i32.add (global.get $next) (i32.const 3)) (i32.const -4)))
             (global.get $next)
             (global.set $next (i32.add (global.get $next) (local.get 3)))))
     (core instance $mem (instantiate $memory))
@@ -28,14 +33,14 @@
         (import "s" "execute" (func $execute (param i32 i32 i32 i32 i32 i32)))
         (import "s" "put" (func $put (param i32 i32 i32 i32)))
         (import "s" "delete" (func $delete (param i32 i32) (result i32)))
-        (data (i32.const 16) "itembroken")
+        (data (i32.const 48) "itembroken")
         (func $result (param $is-error i32) (param $at i32) (param $bytes i32) (result i32)
             (i32.store (i32.const 0) (local.get $is-error))
             (i32.store (i32.const 4) (local.get $at))
             (i32.store (i32.const 8) (local.get $bytes))
             (i32.const 0))
         (func (export "execute") (param i32 i32 i32) (result i32)
-            (call $execute (i32.const 16) (i32.const 4)
+            (call $execute (i32.const 48) (i32.const 4)
                 (local.get 0) (local.get 1) (local.get 2) (i32.const 0))
             (if (result i32) (i32.load8_u (i32.const 0))
                 (then (call $result
@@ -50,7 +55,7 @@
             (call $result (i32.const 0)
                 (i32.add (local.get 0) (i32.const 6)) (i32.sub (local.get 1) (i32.const 6))))
         (func (export "broken") (param i32 i32) (result i32)
-            (call $result (i32.const 1) (i32.const 20) (i32.const 6))))
+            (call $result (i32.const 1) (i32.const 52) (i32.const 6))))
     (core instance $i (instantiate $code (with "s" (instance
         (export "m" (memory $m)) (export "execute" (func $execute))
         (export "put" (func $put)) (export "delete" (func $delete))))))

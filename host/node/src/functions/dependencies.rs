@@ -7,11 +7,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use aspen_core::cross_shard::{Footprint, Run};
 use aspen_core::function::{CallInput, CallResult, Functions, Observed};
 use aspen_core::ids::{ComponentHash, ProfileId, Revision, ShardId};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::placement::ShardRouter;
+use aspen_core::range_set::RangeSet;
 use aspen_core::sync::Mutex;
 use aspen_core::view::{Components, HostError, Record, View};
 use bytes::Bytes;
@@ -35,19 +35,26 @@ impl Dependencies {
         }
     }
 
-    /// Describes a cross-shard query.
-    pub(super) fn of_snapshot(router: ShardRouter, snapshot: &Snapshot, ran: &Run) -> Self {
-        let mut reads = BTreeMap::new();
-        let Footprint { keys, ranges, .. } = &ran.footprint;
-        let keys = keys.keys().map(|key| (router.shard(key.as_bytes()), only(key)));
-        let ranges = ranges.iter().flat_map(|(range, _)| {
-            router.range_shards(range).into_iter().map(|shard| (shard, range.clone()))
-        });
-        for (shard, range) in keys.chain(ranges) {
-            let after = snapshot.included.get(&shard).copied().unwrap_or_default();
-            reads.entry(shard).or_insert((after, vec![])).1.push(range);
+    /// Describes a cross-shard query that has read `ranges`.
+    pub(super) fn of_snapshot(
+        router: ShardRouter,
+        snapshot: &Snapshot,
+        ranges: Vec<KeyRange>,
+        observed: Observed,
+    ) -> Self {
+        // A function often reads a key several times.
+        let mut by_shard: BTreeMap<ShardId, RangeSet> = BTreeMap::new();
+        for range in ranges {
+            for shard in router.range_shards(&range) {
+                by_shard.entry(shard).or_default().insert(&range);
+            }
         }
-        Self { reads, observed: ran.result.observed }
+        let mut reads = BTreeMap::new();
+        for (shard, ranges) in by_shard {
+            let after = snapshot.included.get(&shard).copied().unwrap_or_default();
+            reads.insert(shard, (after, ranges.iter().collect()));
+        }
+        Self { reads, observed }
     }
 }
 
@@ -69,10 +76,10 @@ impl Tracker {
 
 impl Functions for Tracker {
     fn call(&self, view: &dyn View, input: &CallInput<'_>) -> Result<CallResult, HostError> {
-        let tracked = TrackedView { view, ranges: RefCell::default() };
+        let tracked = TrackedView::new(view);
         let result = self.functions.call(&tracked, input)?;
         let (shard, next) = input.shard.zip(input.revision).expect("the call is single-shard");
-        let reads = [(shard, (Revision::new(next.get() - 1), tracked.ranges.into_inner()))].into();
+        let reads = [(shard, (Revision::new(next.get() - 1), tracked.into_ranges()))].into();
         *self.latest.lock() = Dependencies { reads, observed: result.observed };
         Ok(result)
     }
@@ -87,15 +94,43 @@ impl Functions for Tracker {
 }
 
 /// A view that records the ranges read through it. Fuel limits their number.
-struct TrackedView<'a> {
+pub(super) struct TrackedView<'a> {
     view: &'a dyn View,
     ranges: RefCell<Vec<KeyRange>>,
+}
+
+impl<'a> TrackedView<'a> {
+    pub(super) fn new(view: &'a dyn View) -> Self {
+        Self { view, ranges: RefCell::default() }
+    }
+
+    pub(super) fn into_ranges(self) -> Vec<KeyRange> {
+        self.ranges.into_inner()
+    }
+
+    /// Records a scan, which has stopped at the key `last` or at the end of its range.
+    fn record_scan(&self, range: &KeyRange, reverse: bool, last: Option<Key>) {
+        let read = last.map_or_else(|| range.clone(), |last| range.up_to(&last, reverse));
+        self.ranges.borrow_mut().push(read);
+    }
 }
 
 impl View for TrackedView<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
         self.ranges.borrow_mut().push(only(key));
         self.view.get(key)
+    }
+
+    fn prefetch(&self, keys: &[Key]) -> Result<(), HostError> {
+        self.view.prefetch(keys)
+    }
+
+    fn prefetch_ranges(&self, ranges: &[KeyRange], reverse: bool) -> Result<(), HostError> {
+        self.view.prefetch_ranges(ranges, reverse)
+    }
+
+    fn is_distributed(&self) -> bool {
+        self.view.is_distributed()
     }
 
     fn scan(
@@ -112,8 +147,25 @@ impl View for TrackedView<'_> {
             }
             continues
         })?;
-        let read = last.map_or_else(|| range.clone(), |last| range.up_to(&last, reverse));
-        self.ranges.borrow_mut().push(read);
+        self.record_scan(range, reverse, last);
+        Ok(())
+    }
+
+    fn scan_keys(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), HostError> {
+        let mut last = None;
+        self.view.scan_keys(range, reverse, &mut |key| {
+            let continues = visit(key);
+            if !continues {
+                last = Key::new(key).ok();
+            }
+            continues
+        })?;
+        self.record_scan(range, reverse, last);
         Ok(())
     }
 

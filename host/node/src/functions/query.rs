@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::access::Sender;
 use crate::cross_shard::Waiter;
-use crate::functions::cross_shard_query::query_cross_shard;
+use crate::functions::cross_shard_query::{Tracing, query_cross_shard};
 use crate::functions::dependencies::{Dependencies, Tracker};
 use crate::functions::runner::{FunctionRunner, Reporter, run_admitted, run_in_background};
 use crate::functions::scheduler::Scheduler;
@@ -45,7 +45,8 @@ pub async fn query(
         return Err(ErrorReply::Invalid { reason: "a query cannot have preconditions".into() });
     }
     if cross_shard {
-        let ran = query_cross_shard(runner, Caller::new(*from.as_bytes()), shard, &call, None);
+        let caller = Caller::new(*from.as_bytes());
+        let ran = query_cross_shard(runner, caller, shard, &call, None, Tracing::of(dry_run));
         return respond(Box::pin(ran).await?.0, dry_run);
     }
     let functions = runner.node.functions().clone();
@@ -118,7 +119,8 @@ pub async fn query_tracked(
     Query { shard, call, consistency, cross_shard, .. }: Query,
 ) -> Result<(QueryReply, Dependencies), ErrorReply> {
     if cross_shard {
-        return query_cross_shard(runner, Caller::new(*from.as_bytes()), shard, &call, None).await;
+        let caller = Caller::new(*from.as_bytes());
+        return query_cross_shard(runner, caller, shard, &call, None, Tracing::Ranges).await;
     }
     let tracker = Arc::new(Tracker::new(runner.node.functions().clone()));
     let reply = run_query(runner, tracker.clone(), from, shard, call, consistency, false).await?;
@@ -138,7 +140,8 @@ pub async fn query_historical(
         return Err(ErrorReply::Invalid { reason: "a query cannot have preconditions".into() });
     }
     if cross_shard {
-        let ran = query_cross_shard(runner, sender.caller(), shard, &call, Some(at));
+        let tracing = Tracing::of(dry_run);
+        let ran = query_cross_shard(runner, sender.caller(), shard, &call, Some(at), tracing);
         return respond(Box::pin(ran).await?.0, dry_run);
     }
     let replica = local_leader(node, shard)?;

@@ -5,7 +5,8 @@
 //! (`aspen_core::cross_shard`) and snapshots (`reads/snapshot.rs`).
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use aspen_core::state::Header;
 use aspen_core::sync::Mutex;
 use aspen_core::view::{Alias, Components, HostError, View};
 use aspen_protocol::ErrorReply;
+use aspen_store::PinnedView;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::time::timeout;
@@ -48,6 +50,11 @@ pub struct ShardReads<'a> {
     functions: Arc<dyn Functions>,
     /// Set if this thread may read local replicas itself.
     local: Option<(Arc<LocalNode>, Revisions)>,
+    /// The local replicas whose files this thread has had to read. Starting a read of a file costs
+    /// more than several reads.
+    pinned: RefCell<BTreeMap<ShardId, PinnedView>>,
+    /// True if every shard has a local replica, and any state of it will do.
+    has_all_shards: bool,
     pub descriptors: Arc<DescriptorCache>,
     /// The layout of the cached descriptors, if they may be used.
     cached: Option<LayoutId>,
@@ -60,6 +67,8 @@ pub struct ShardReads<'a> {
 enum Need {
     Records(Vec<(ShardId, Fetch)>),
     Component(ComponentHash),
+    /// The local replicas of these shards, at the snapshot.
+    CatchUp(BTreeSet<ShardId>),
 }
 
 #[derive(Default)]
@@ -85,6 +94,8 @@ pub async fn with_shards<'a, T: Send + 'static>(
         ReadState::Snapshot(_) => None,
     };
     let local = revisions.filter(|_| !cfg!(madsim)).map(|it| (node.clone(), it));
+    let has_all_shards = local.as_ref().is_some_and(|(_, revisions)| revisions.is_empty())
+        && node.router().all().all(|shard| node.replica(shard).is_some());
     let descriptors = runner.descriptors.clone();
     let cached = matches!(state, ReadState::Any).then(|| node.router().layout());
     let permit = &Mutex::new(permit);
@@ -92,8 +103,17 @@ pub async fn with_shards<'a, T: Send + 'static>(
     let slot = release_if_slow(permit, slot).await;
     let serve = |need| release_if_slow(permit, serve(runner, home, state, need));
     let work = move |ask: &dyn Fn(Need) -> Option<Result<Found, ErrorReply>>| {
-        let (error, suspended) = Default::default();
-        work(&ShardReads { functions, local, descriptors, cached, ask, error, suspended })
+        work(&ShardReads {
+            functions,
+            local,
+            pinned: RefCell::default(),
+            has_all_shards,
+            descriptors,
+            cached,
+            ask,
+            error: RefCell::default(),
+            suspended: Cell::default(),
+        })
     };
     slot.run(work, serve).await
 }
@@ -133,6 +153,8 @@ impl ShardReads<'_> {
         time: Timestamp,
     ) -> Result<Run, ErrorReply> {
         let (result, micros) = self.timed(|functions| call.run(functions, &view, time))?;
+        // The thread's next call starts from the latest state.
+        self.pinned.borrow_mut().clear();
         Ok(Run { result, footprint: view.into_footprint(), time, micros })
     }
 
@@ -155,6 +177,34 @@ impl ShardReads<'_> {
         self.error.borrow().clone().unwrap_or_else(|| failed(error))
     }
 
+    /// Waits for the local replicas of some shards to reach the snapshot, which they may not do.
+    pub(super) fn catch_up(&self, shards: BTreeSet<ShardId>) -> Result<(), HostError> {
+        self.suspend(Need::CatchUp(shards)).map(drop)
+    }
+
+    /// Reads a local replica, if there is one that is recent enough. Blocks on disk I/O.
+    fn fetch_local(&self, shard: ShardId, fetch: &Fetch) -> Option<Fetched> {
+        let (node, revisions) = self.local.as_ref()?;
+        let read = |view: &dyn View, header: Header| fetch.read(view, header);
+        let mut pinned = self.pinned.borrow_mut();
+        let fetched = match pinned.entry(shard) {
+            Entry::Occupied(view) => view.get().read(read).ok()?,
+            Entry::Vacant(absent) => {
+                let reader = &local_replica(node, shard).ok()?.reader;
+                match reader.read_memory(read) {
+                    Some(fetched) => fetched,
+                    None => absent.insert(reader.pin_now().ok()?).read(read).ok()?,
+                }
+            }
+        };
+        if Some(&fetched.at.0) < revisions.get(&shard) {
+            // The replica may have caught up by the next read.
+            pinned.remove(&shard);
+            return None;
+        }
+        Some(fetched)
+    }
+
     fn suspend(&self, need: Need) -> Result<Found, HostError> {
         let started = Instant::now();
         let response = self.error.take().map(Err).or_else(|| (self.ask)(need));
@@ -166,12 +216,8 @@ impl ShardReads<'_> {
 
 impl Source for ShardReads<'_> {
     fn fetch(&self, fetches: Vec<(ShardId, Fetch)>) -> Result<Vec<Fetched>, HostError> {
-        let local = self.local.as_ref().and_then(|(node, revisions)| {
-            fetches
-                .iter()
-                .map(|(shard, fetch)| fetch_local(node, revisions, *shard, fetch))
-                .collect()
-        });
+        let local = fetches.iter().map(|(shard, fetch)| self.fetch_local(*shard, fetch));
+        let local: Option<Vec<Fetched>> = local.collect();
         let key = self.cached.zip(DescriptorCache::key_of(&fetches).cloned());
         let cached = || key.as_ref().and_then(|(layout, key)| self.descriptors.get(*layout, key));
         if let Some(found) = local.or_else(|| Some(vec![cached()?])) {
@@ -182,6 +228,10 @@ impl Source for ShardReads<'_> {
             self.descriptors.insert(layout, key, fetched);
         }
         Ok(found)
+    }
+
+    fn is_distributed(&self) -> bool {
+        !self.has_all_shards
     }
 }
 
@@ -214,6 +264,14 @@ async fn serve(
             let component =
                 if cfg!(madsim) { home.reader.read(read) } else { home.reader.fetch(read).await };
             Ok(Found { component: component.map_err(failed)?, ..Found::default() })
+        }
+        Need::CatchUp(shards) => {
+            if let ReadState::Snapshot(snapshot) = state {
+                let node = &runner.node;
+                try_join_all(shards.into_iter().map(|shard| snapshot.catch_up(node, shard)))
+                    .await?;
+            }
+            Ok(Found::default())
         }
         Need::Records(fetches) => {
             let all = fetches.into_iter().map(|(shard, it)| fetch(runner, state, shard, it));
@@ -266,16 +324,4 @@ async fn release_if_slow<T>(permit: &Mutex<Option<Permit>>, wait: impl Future<Ou
     }
     drop(permit.lock().take());
     wait.await
-}
-
-/// Blocks on disk I/O, so only guest threads call it.
-fn fetch_local(
-    node: &LocalNode,
-    revisions: &Revisions,
-    shard: ShardId,
-    fetch: &Fetch,
-) -> Option<Fetched> {
-    let replica = local_replica(node, shard).ok()?;
-    let fetched = replica.reader.read_cached(|view, header| fetch.read(view, header)).ok()?;
-    (Some(&fetched.at.0) >= revisions.get(&shard)).then_some(fetched)
 }

@@ -11,6 +11,7 @@ use aspen_core::key::{Key, KeyRange};
 use aspen_core::placement::LayoutChange;
 use aspen_core::state::CatalogUpdate;
 use aspen_core::two_phase::{Decision, Reserve};
+use aspen_core::view::At;
 use aspen_protocol::{ComponentPart, ErrorReply};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -158,16 +159,27 @@ pub struct ChangedKeys {
 /// A step in reading a snapshot (`reads/snapshot.rs`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SnapshotStep {
-    /// Return the latest commit time and the revision.
+    /// Describe the latest state.
     Begin,
-    /// Serve a get or a scan as of `time`. A client has chosen a historical one.
-    Read { time: Timestamp, is_historical: bool, fetch: Fetch },
+    /// Make sure that later changes are after this time, and return the index of the applied entry.
+    Pass { time: Timestamp, is_historical: bool },
+    /// Serve a get or a scan as of `at`. A client has chosen a historical one.
+    Read { at: At, is_historical: bool, fetch: Fetch },
 }
 
 /// The result of a [`SnapshotStep`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SnapshotReply {
-    Started(Timestamp, Revision),
+    Started {
+        /// The latest commit time.
+        time: Timestamp,
+        revision: Revision,
+        /// The index of the last applied entry.
+        applied: u64,
+        /// True if no cross-shard transaction or switch of layouts is in progress.
+        is_settled: bool,
+    },
+    Passed(u64),
     Read(Fetched),
 }
 

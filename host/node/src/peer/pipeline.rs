@@ -25,8 +25,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::limits::PIPELINE_DELAY;
 
-/// Maximum total size of the entries in one Raft message. A message that exceeds this by one entry
-/// still fits in an 8 MiB frame.
+/// Maximum total size of the entries in one Raft message. A larger entry is sent alone, and still
+/// fits in an 8 MiB frame.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
 /// How long a leader waits for more entries before sending a follower a message that carries only

@@ -98,6 +98,16 @@ pub async fn wait_until_applied(
     range: &KeyRange,
     time: Timestamp,
 ) -> Result<(), ErrorReply> {
+    pass(replica, time).await?;
+    if is_injected(Bug::EarlyWatermark) {
+        return Ok(());
+    }
+    wait_for_writers(node, replica, range).await
+}
+
+/// Waits until the shard's time is after `time`. Only a transaction that is already prepared can
+/// then commit at or before it.
+pub async fn pass(replica: &Replica, time: Timestamp) -> Result<(), ErrorReply> {
     // The client's clock may be slightly ahead of this node's clock.
     if time.since(replica.now()) > CLOCK_SKEW_MAX.as_millis() as u64 {
         return Err(ErrorReply::Invalid { reason: "the timestamp is in the future".into() });
@@ -109,10 +119,7 @@ pub async fn wait_until_applied(
     if replica.reader.entry_time() <= time && !is_injected(Bug::UnconfirmedWatermark) {
         replica.propose(replica.encoded_entry(Caller::LOCAL, None, Command::Noop)).await?;
     }
-    if is_injected(Bug::EarlyWatermark) {
-        return Ok(());
-    }
-    wait_for_writers(node, replica, range).await
+    Ok(())
 }
 
 fn refuse(shard: ShardId, refusal: HistoryRefusal) -> ErrorReply {

@@ -1,4 +1,14 @@
-//! [`Snapshot`]: historical reads of several shards at one timestamp, for cross-shard queries.
+//! [`Snapshot`]: one state of all shards, for cross-shard queries.
+//!
+//! A snapshot begins by asking each shard's leader for its revision and its latest commit time.
+//!
+//! **By revision.** If each leader reports the revision that this node's replica had before it
+//! asked, and no prepared transaction, then all shards were at those revisions when the first
+//! request was sent. This is the double collect of Afek et al., "Atomic Snapshots of Shared
+//! Memory", 1993. It writes nothing to any log.
+//!
+//! **By time.** Otherwise the snapshot has the transactions with a timestamp up to the latest
+//! commit time T:
 //!
 //! ```text
 //!            s1 (busy)                      s2 (idle)
@@ -6,10 +16,9 @@
 //! Read       at 75: undo the later changes  at 12: append an entry to pass T
 //! ```
 //!
-//! Guarantees that the reads show exactly the transactions that have a timestamp up to T. These
-//! include every write acknowledged before Begin. No step takes a lock or pauses apply. Once a
-//! shard has passed T, any of its replicas can serve a read without a quorum. Out of scope: why a
-//! historical read is consistent (`historical.rs`).
+//! Guarantees that either includes every write acknowledged before Begin. No step takes a lock or
+//! pauses apply. Any replica that has reached the snapshot can serve it without a quorum. Out of
+//! scope: why a historical read is consistent (`historical.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,62 +27,159 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::cross_shard::{Fetch, Fetched};
 use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::{Key, KeyRange};
+use aspen_core::placement::ShardRouter;
+use aspen_core::state::Header;
 use aspen_core::view::At;
 use aspen_protocol::{Consistency, ErrorReply};
+use aspen_store::{PinnedView, StateReader};
 use futures::future::try_join_all;
 
-use crate::limits::PREPARE_WAIT;
+use crate::limits::{BATCH_LOCK_WAIT, PREPARE_WAIT, REQUEST_ROUND_TRIPS};
 use crate::peer::{LeaderReply, LeaderRequest, SnapshotReply, SnapshotStep};
-use crate::reads::historical::{undo, wait_until_applied};
+use crate::reads::historical::{pass, undo, wait_until_applied};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_replica, send_to_leader};
 
 /// The coordinator's side of a snapshot. The shards keep no state for it.
+#[derive(Clone)]
 pub struct Snapshot {
+    /// No change in the snapshot has a later timestamp.
     pub time: Timestamp,
-    pub is_historical: bool,
     /// For each shard, a revision up to which all changes are included. Empty if historical.
     pub included: BTreeMap<ShardId, Revision>,
+    /// The index of the entry that each shard's leader had applied at the beginning.
+    applied: BTreeMap<ShardId, u64>,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Exactly the included revisions.
+    ByRevision,
+    ByTime,
+    /// By a time that a client chose.
+    Historical,
+}
+
+/// The result of an attempt to read a snapshot from a local replica.
+pub enum Pinned {
+    /// In a snapshot by time, the view lacks the writes of the transactions that hold its locks.
+    View(Box<PinnedView>),
+    /// The replica has not passed the snapshot's time; see [`Snapshot::catch_up`].
+    Behind,
+    /// The replica cannot serve the snapshot. If the leader cannot either, it reports the reason.
+    Unavailable,
 }
 
 impl Snapshot {
     /// Returns a snapshot that includes every write acknowledged so far.
     pub async fn latest(node: &LocalNode) -> Result<Self, ErrorReply> {
-        let begin = |shard| async move {
-            match send(node, shard, SnapshotStep::Begin).await? {
-                SnapshotReply::Started(time, revision) => Ok((time, (shard, revision))),
-                _ => Err(no_response(shard)),
+        let router = node.router();
+        let local_revision = |shard| Some(node.replica(shard)?.reader.header().revision);
+        let before: Vec<Option<Revision>> = router.all().map(local_revision).collect();
+        let begin = |shard| send(node, shard, SnapshotStep::Begin);
+        let replies = try_join_all(router.all().map(begin)).await?;
+
+        let mut times = vec![];
+        let mut included = BTreeMap::new();
+        let mut applied = BTreeMap::new();
+        let mut kind = Kind::ByRevision;
+        for ((shard, before), reply) in router.all().zip(before).zip(replies) {
+            let SnapshotReply::Started { time, revision, applied: index, is_settled } = reply
+            else {
+                return Err(no_response(shard));
+            };
+            let is_settled = is_settled || is_injected(Bug::SnapshotIgnoresLocks);
+            if before != Some(revision) || !is_settled || is_injected(Bug::EarlySnapshot) {
+                kind = Kind::ByTime;
             }
-        };
-        let started = try_join_all(node.router().all().map(begin)).await?;
-        let times = started.iter().map(|it| it.0);
-        let included = started.iter().map(|it| it.1).collect();
+            times.push(time);
+            included.insert(shard, revision);
+            applied.insert(shard, index);
+        }
+        let times = times.into_iter();
         let time = if is_injected(Bug::EarlySnapshot) { times.min() } else { times.max() };
-        Ok(Self { is_historical: false, included, ..Self::historical(time.unwrap_or_default()) })
+        Ok(Self { time: time.unwrap_or_default(), included, applied, kind })
     }
 
     /// Returns a snapshot at a time that a client chose.
     pub fn historical(time: Timestamp) -> Self {
-        Self { time, is_historical: true, included: BTreeMap::new() }
+        Self { time, included: BTreeMap::new(), applied: BTreeMap::new(), kind: Kind::Historical }
     }
 
-    /// Serves a get or a scan.
+    pub fn is_historical(&self) -> bool {
+        self.kind == Kind::Historical
+    }
+
+    /// Returns the index up to which a replica must have applied its log to have every entry that
+    /// was acknowledged before the snapshot began. It is unknown for a historical snapshot.
+    pub fn applied(&self, shard: ShardId) -> Option<u64> {
+        self.applied.get(&shard).copied()
+    }
+
+    /// Returns true if every shard has a local replica that has reached the snapshot, and no
+    /// prepared transaction belongs to it.
+    pub fn is_by_revision(&self) -> bool {
+        self.kind == Kind::ByRevision
+    }
+
+    /// Returns the snapshot's state of a local replica, for a query that uses `router`. Blocks on
+    /// disk I/O.
+    pub fn pin(&self, reader: &StateReader, router: ShardRouter) -> Pinned {
+        let at = self.at(reader.shard());
+        let header = reader.header();
+        if matches!(at, At::Time(time) if header.clock <= time) {
+            return Pinned::Behind;
+        }
+        let mut view = None;
+        if !self.is_historical() && is_unchanged(&header, at) {
+            view = reader.pin_now().ok().filter(|view| is_unchanged(&view.header(), at));
+        }
+        let view = view.or_else(|| reader.pin_historical(&|_| true, at).ok()?.ok());
+        match view {
+            Some(view) if view.header().router == router && !view.header().is_sealed() => {
+                Pinned::View(view.into())
+            }
+            _ => Pinned::Unavailable,
+        }
+    }
+
+    /// Makes a shard pass the snapshot's time, and waits briefly for its local replica to follow.
+    pub async fn catch_up(&self, node: &LocalNode, shard: ShardId) -> Result<(), ErrorReply> {
+        let step = SnapshotStep::Pass { time: self.time, is_historical: self.is_historical() };
+        let SnapshotReply::Passed(index) = send(node, shard, step).await? else {
+            return Err(no_response(shard));
+        };
+        if let Ok(replica) = local_replica(node, shard)
+            && replica.reader.applied() < index
+        {
+            // If the replica lags, reads go to the leader.
+            let limit = node.timing().allow(BATCH_LOCK_WAIT, REQUEST_ROUND_TRIPS);
+            let wait = replica.raft.wait(Some(limit));
+            let _ = wait.applied_index_at_least(Some(index), "a snapshot").await;
+        }
+        Ok(())
+    }
+
+    /// Has a shard's leader serve a get or a scan.
     pub async fn read(
         &self,
         node: &LocalNode,
         shard: ShardId,
         fetch: Fetch,
     ) -> Result<Fetched, ErrorReply> {
-        let Self { time, is_historical, .. } = *self;
-        if !is_historical
-            && let Ok(replica) = local_replica(node, shard)
-            && let Some(fetched) = read_unchanged(&replica, time, &fetch).await?
-        {
-            return Ok(fetched);
-        }
-        match send(node, shard, SnapshotStep::Read { time, is_historical, fetch }).await? {
+        let step =
+            SnapshotStep::Read { at: self.at(shard), is_historical: self.is_historical(), fetch };
+        match send(node, shard, step).await? {
             SnapshotReply::Read(fetched) => Ok(fetched),
-            SnapshotReply::Started(..) => Err(no_response(shard)),
+            _ => Err(no_response(shard)),
+        }
+    }
+
+    fn at(&self, shard: ShardId) -> At {
+        match self.included.get(&shard) {
+            Some(revision) if self.is_by_revision() => At::Revision(*revision),
+            _ => At::Time(self.time),
         }
     }
 }
@@ -84,43 +190,84 @@ pub async fn run_snapshot_step(
     replica: &Replica,
     step: SnapshotStep,
 ) -> Result<SnapshotReply, ErrorReply> {
-    let SnapshotStep::Read { time, is_historical, fetch } = step else {
-        replica.ready(Consistency::Linearizable).await?;
-        let status = replica.reader.status();
-        let time = status.header.committed.max(status.change_log.horizon_time);
-        return Ok(SnapshotReply::Started(time, status.header.revision));
-    };
+    match step {
+        SnapshotStep::Begin => {
+            replica.ready(Consistency::Linearizable).await?;
+            let status = replica.reader.status();
+            let header = status.header;
+            Ok(SnapshotReply::Started {
+                time: header.committed.max(status.change_log.horizon_time),
+                revision: header.revision,
+                applied: status.applied.map_or(0, |log_id| log_id.index),
+                is_settled: header.prepared == 0 && !header.is_sealed(),
+            })
+        }
+        SnapshotStep::Pass { time, is_historical } => {
+            follow(replica, time, is_historical);
+            pass(replica, time).await?;
+            Ok(SnapshotReply::Passed(replica.reader.applied()))
+        }
+        SnapshotStep::Read { at, is_historical, fetch } => {
+            read(node, replica, at, is_historical, fetch).await.map(SnapshotReply::Read)
+        }
+    }
+}
+
+async fn read(
+    node: &LocalNode,
+    replica: &Replica,
+    at: At,
+    is_historical: bool,
+    fetch: Fetch,
+) -> Result<Fetched, ErrorReply> {
     let (range, keys) = match &fetch {
         Fetch::Keys(keys) => (span(keys), Some(BTreeSet::from_iter(keys.iter().cloned()))),
         Fetch::Page { range, .. } => (range.clone(), None),
     };
-    if !is_historical {
-        // Another shard has reached this time, so it needs no bound.
-        replica.follow(time.after(1), Duration::MAX);
+    match at {
+        At::Time(time) => {
+            follow(replica, time, is_historical);
+            wait_until_applied(node, replica, &range, time).await?;
+        }
+        // A new leader may not have applied the revision yet.
+        At::Revision(_) => replica.ready(Consistency::Linearizable).await?,
     }
-    wait_until_applied(node, replica, &range, time).await?;
-    if !is_historical && let Some(fetched) = read_unchanged(replica, time, &fetch).await? {
-        return Ok(SnapshotReply::Read(fetched));
+    if !is_historical && let Some(fetched) = read_unchanged(replica, at, &fetch).await? {
+        return Ok(fetched);
     }
     let is_wanted = move |key: &Key| match &keys {
         Some(keys) => keys.contains(key),
         None => range.contains(key.as_bytes()),
     };
-    let view = undo(replica, is_wanted, At::Time(time)).await?;
+    let view = undo(replica, is_wanted, at).await?;
     let read = replica.reader.offload(move |_| view.read(|view, header| fetch.read(view, header)));
-    read.await.map(SnapshotReply::Read).map_err(failed)
+    read.await.map_err(failed)
 }
 
-/// Reads a replica's current state if that is exactly its state at `time`.
+/// Moves a shard's clock past a time that another shard has reached, which needs no bound.
+fn follow(replica: &Replica, time: Timestamp, is_historical: bool) {
+    if !is_historical {
+        replica.follow(time.after(1), Duration::MAX);
+    }
+}
+
+/// Returns true if a state is the one at `at`, except for the writes of prepared transactions.
+fn is_unchanged(header: &Header, at: At) -> bool {
+    match at {
+        At::Revision(revision) => header.revision == revision,
+        At::Time(time) => (header.committed..header.clock).contains(&time),
+    }
+}
+
+/// Reads a replica's current state if that is exactly its state at `at`.
 async fn read_unchanged(
     replica: &Replica,
-    time: Timestamp,
+    at: At,
     fetch: &Fetch,
 ) -> Result<Option<Fetched>, ErrorReply> {
     let fetched = replica.fetch(fetch, move |fetch, view, header| {
         let is_free = header.prepared == 0 || is_injected(Bug::SnapshotIgnoresLocks);
-        let is_exact =
-            is_free && !header.is_sealed() && (header.committed..header.clock).contains(&time);
+        let is_exact = is_free && !header.is_sealed() && is_unchanged(&header, at);
         is_exact.then(|| fetch.read(view, header)).transpose()
     });
     fetched.await.map_err(failed)

@@ -357,6 +357,15 @@ impl View for BufferedState {
         self.overlay()?.scan(range, reverse, visit)
     }
 
+    fn scan_keys(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), HostError> {
+        self.overlay()?.scan_keys(range, reverse, visit)
+    }
+
     fn scan_stored(
         &self,
         range: &KeyRange,

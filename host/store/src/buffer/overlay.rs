@@ -44,6 +44,46 @@ struct Tombstones {
     range: Range<Vec<u8>>,
 }
 
+/// What a scan reads with each key: the record, or nothing.
+trait Payload: Sized {
+    fn of(record: &Record) -> Self;
+
+    fn scan_file(
+        file: SqliteView<'_>,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut impl FnMut(&[u8], Self) -> bool,
+    ) -> Result<(), HostError>;
+}
+
+impl Payload for Record {
+    fn of(record: &Record) -> Self {
+        record.clone()
+    }
+
+    fn scan_file(
+        file: SqliteView<'_>,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut impl FnMut(&[u8], Self) -> bool,
+    ) -> Result<(), HostError> {
+        file.scan(range, reverse, visit)
+    }
+}
+
+impl Payload for () {
+    fn of(_: &Record) -> Self {}
+
+    fn scan_file(
+        file: SqliteView<'_>,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut impl FnMut(&[u8], Self) -> bool,
+    ) -> Result<(), HostError> {
+        file.scan_keys(range, reverse, &mut |key| visit(key, ()))
+    }
+}
+
 impl Tombstones {
     fn extend(&mut self, start: &[u8], end: &[u8]) {
         if self.count == 0 || *start < *self.range.start {
@@ -73,21 +113,51 @@ impl<'a> OverlayView<'a> {
         self.batch.into_iter().chain(self.memtables.newest_first())
     }
 
-    /// Like [`View::scan`], but also visits the keys that the memtables delete.
-    fn scan_with_tombstones(
+    /// Scans the stored keys, including those that a reshard has hidden.
+    fn scan_all<T: Payload>(
         &self,
         range: &KeyRange,
         reverse: bool,
-        visit: &mut impl FnMut(&[u8], Option<Record>) -> bool,
+        visit: &mut (impl FnMut(&[u8], T) -> bool + ?Sized),
+    ) -> Result<(), HostError> {
+        let mut run = Tombstones::default();
+        let mut rest = range.clone();
+        while !rest.is_empty() {
+            let mut skipped = None;
+            self.scan_with_tombstones(&rest, reverse, &mut |key, record| {
+                if let Some(record) = record {
+                    self.remember(&mut run);
+                    return visit(key, record);
+                }
+                run.extend(key, &successor(key));
+                if run.count.is_multiple_of(TOMBSTONE_RUN_MIN) {
+                    skipped = self.deleted_from(key, reverse);
+                }
+                skipped.is_none()
+            })?;
+            let Some(Range { start, end }) = skipped else { break };
+            run.extend(&start, &end);
+            if reverse { rest.end = Some(start.into()) } else { rest.start = end.into() }
+        }
+        self.remember(&mut run);
+        Ok(())
+    }
+
+    /// Like [`View::scan`], but also visits the keys that the memtables delete.
+    fn scan_with_tombstones<T: Payload>(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut impl FnMut(&[u8], Option<T>) -> bool,
     ) -> Result<(), HostError> {
         let mut above = merge(self.newest_first(), range, reverse).peekable();
         let mut continues = true;
-        self.file()?.scan(range, reverse, &mut |key, record| {
+        T::scan_file(self.file()?, range, reverse, &mut |key, record| {
             let is_due = |above: &Key| {
                 if reverse { above.as_bytes() >= key } else { above.as_bytes() <= key }
             };
             while let Some((due, newer)) = above.next_if(|(above, _)| is_due(above)) {
-                continues = visit(due.as_bytes(), newer.clone());
+                continues = visit(due.as_bytes(), newer.as_ref().map(T::of));
                 // The file's record for this key is outdated.
                 if !continues || due.as_bytes() == key {
                     return continues;
@@ -97,7 +167,7 @@ impl<'a> OverlayView<'a> {
             continues
         })?;
         while continues && let Some((key, record)) = above.next() {
-            continues = visit(key.as_bytes(), record.clone());
+            continues = visit(key.as_bytes(), record.as_ref().map(T::of));
         }
         Ok(())
     }
@@ -156,27 +226,17 @@ impl View for OverlayView<'_> {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
-        let mut run = Tombstones::default();
-        let mut rest = range.clone();
-        while !rest.is_empty() {
-            let mut skipped = None;
-            self.scan_with_tombstones(&rest, reverse, &mut |key, record| {
-                if let Some(record) = record {
-                    self.remember(&mut run);
-                    return visit(key, record);
-                }
-                run.extend(key, &successor(key));
-                if run.count.is_multiple_of(TOMBSTONE_RUN_MIN) {
-                    skipped = self.deleted_from(key, reverse);
-                }
-                skipped.is_none()
-            })?;
-            let Some(Range { start, end }) = skipped else { break };
-            run.extend(&start, &end);
-            if reverse { rest.end = Some(start.into()) } else { rest.start = end.into() }
-        }
-        self.remember(&mut run);
-        Ok(())
+        self.scan_all(range, reverse, visit)
+    }
+
+    fn scan_keys(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), HostError> {
+        let is_hidden = |key: &[u8]| self.owned.is_some_and(|owned| !owned.has(key));
+        self.scan_all(range, reverse, &mut |key, ()| is_hidden(key) || visit(key))
     }
 
     fn scan_tombstones(

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::state::{Header, Resident, State};
 use aspen_core::sync::Mutex;
+use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
 use tokio::sync::oneshot;
 
@@ -30,7 +31,9 @@ use crate::replica::{ApplyRequest, Inspection, ReadTransaction, Shared};
 pub struct PinnedView {
     shared: Arc<Shared>,
     header: Header,
-    transaction: Mutex<ReadTransaction>,
+    /// Present until the view is dropped.
+    transaction: Mutex<Option<ReadTransaction>>,
+    locks: Arc<Locks>,
     /// Records that override the underlying state.
     records: Memtable,
     /// The memory of `records`.
@@ -52,8 +55,20 @@ impl PinnedView {
         read: impl FnOnce(&dyn View, Header) -> Result<R, HostError>,
     ) -> Result<R, HostError> {
         let transaction = self.transaction.lock();
-        let view = OverlayView { batch: Some(&self.records), cache: None, ..transaction.view() };
+        let transaction = transaction.as_ref().expect("the view has not been dropped");
+        let batch = Some(&self.records).filter(|records| !records.is_empty());
+        let view = OverlayView { batch, ..transaction.view() };
         self.shared.checked(read(&view, self.header))
+    }
+
+    /// Returns the locks that were held when the view was pinned.
+    pub fn locks(&self) -> &Locks {
+        &self.locks
+    }
+
+    /// Returns the memory of the records that a historical view has restored, in bytes.
+    pub fn undone_bytes(&self) -> u64 {
+        self.record_bytes
     }
 
     /// Returns the shard's revision, clock and other counters at the point in time that this view
@@ -63,8 +78,11 @@ impl PinnedView {
     }
 
     /// Overlays `records`, which use `bytes` of memory, on the state and replaces its header.
-    pub fn with(self, records: Memtable, bytes: usize, header: Header) -> PinnedView {
-        PinnedView { records, record_bytes: bytes as u64, header, ..self }
+    pub fn with(mut self, records: Memtable, bytes: usize, header: Header) -> PinnedView {
+        self.records = records;
+        self.record_bytes = bytes as u64;
+        self.header = header;
+        self
     }
 
     /// Estimates the memory that closing all of `views` would release, in bytes.
@@ -80,6 +98,16 @@ impl PinnedView {
         }
         let records: u64 = views.iter().map(|view| view.record_bytes).sum();
         records + flushed.values().sum::<u64>()
+    }
+}
+
+/// Keeps the connection and its page cache for a later read.
+impl Drop for PinnedView {
+    fn drop(&mut self) {
+        if let Some(transaction) = self.transaction.lock().take() {
+            // If this fails, the connection is closed instead.
+            let _ = self.shared.end_read(transaction);
+        }
     }
 }
 
@@ -106,7 +134,8 @@ impl StateReader {
         response.await.map_err(|_| HostError::new("pinning a view", "the replica has stopped"))?
     }
 
-    pub(super) fn pin_now(&self) -> Result<PinnedView, HostError> {
+    /// Pins the state as of the latest batch, without pausing apply. Blocks on disk I/O.
+    pub fn pin_now(&self) -> Result<PinnedView, HostError> {
         let transaction = self.shared.begin_read()?;
         let header = transaction.header();
         let records = Memtable::default();
@@ -116,7 +145,8 @@ impl StateReader {
             record_bytes: 0,
             generation: transaction.memory.generation,
             memtable_bytes: self.memtable_bytes(),
-            transaction: Mutex::new(transaction),
+            locks: transaction.memory.locks.clone(),
+            transaction: Mutex::new(Some(transaction)),
             records,
         })
     }

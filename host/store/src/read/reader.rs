@@ -61,14 +61,14 @@ impl StateReader {
         })
     }
 
-    /// Like [`Self::read`], but starts no SQLite transaction if all keys are in memory. Otherwise
-    /// `read` runs a second time, so it must propagate the view's errors and have no side effects.
-    pub fn read_cached<R>(
+    /// Like [`Self::read`], but returns `None` unless all keys are in memory. `read` must propagate
+    /// the view's errors and have no side effects.
+    pub fn read_memory<R>(
         &self,
         read: impl Fn(&dyn View, Header) -> Result<R, HostError>,
-    ) -> Result<R, HostError> {
+    ) -> Option<R> {
         let memory = MemoryView::new(&self.shared.live.lock());
-        read(&memory.view(), memory.header).or_else(|_| self.read(read))
+        read(&memory.view(), memory.header).ok()
     }
 
     /// Like [`Self::read`], but includes the memory-resident state. Runs between batches.

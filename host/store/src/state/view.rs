@@ -32,6 +32,11 @@ const SCANS: [&str; 2] = [
      WHERE key >= ?1 AND key < ?2 ORDER BY key DESC",
 ];
 
+const KEY_SCANS: [&str; 2] = [
+    "SELECT key FROM kv WHERE key >= ?1 AND key < ?2 ORDER BY key",
+    "SELECT key FROM kv WHERE key >= ?1 AND key < ?2 ORDER BY key DESC",
+];
+
 /// A view that reads from a SQLite connection.
 pub struct SqliteView<'a>(pub &'a Connection);
 
@@ -66,6 +71,25 @@ impl View for SqliteView<'_> {
             while let Some(row) = rows.next()? {
                 let record = record(row)?;
                 if !visit(blob(row, 0)?, record) {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        scan().map_err(|error| HostError::new("scanning keys", error))
+    }
+
+    fn scan_keys(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), HostError> {
+        let mut scan = || -> RowResult<()> {
+            let mut statement = self.0.prepare_cached(KEY_SCANS[usize::from(reverse)])?;
+            let mut rows = statement.query((&range.start[..], range.limit()))?;
+            while let Some(row) = rows.next()? {
+                if !visit(blob(row, 0)?) {
                     break;
                 }
             }

@@ -202,19 +202,12 @@ fn storage_flushed_records_are_read_from_the_cache() {
     state.commit().unwrap();
     file.write(&state.flush(), &IoThrottle::unlimited()).unwrap();
     reader.shared.live.lock().end_flush(file.progress.applied);
-    let passes = || {
-        let passes = std::cell::Cell::new(0);
-        let found = reader.read_cached(|view, _| {
-            passes.update(|passes| passes + 1);
-            view.get(&key)
-        });
-        assert_eq!(found.unwrap().as_ref(), Some(&record));
-        passes.get()
-    };
-    assert_eq!(passes(), 1);
+    let cached = || reader.read_memory(|view, _| view.get(&key));
+    assert_eq!(cached(), Some(Some(record.clone())));
     // The cache now holds a newer record, so the reader must read from the state file.
     state.cache.insert(&key, &Record { mod_revision: revision.next(), ..record.clone() });
-    assert_eq!(passes(), 2);
+    assert_eq!(cached(), None);
+    assert_eq!(reader.read(|view, _| view.get(&key)).unwrap(), Some(record));
 }
 
 /// Returns keys and their record, which are only in the state file.

@@ -174,7 +174,7 @@ impl Module {
         if let Definition::Record(parts) = &definition
             && let [Part { shape: Some(shape), .. }] = &parts[..]
             && matches!(self.behind(shape), Shape::Leaf(_))
-            && let known @ (Type::Decimal | Type::Timestamp | Type::Uuid) =
+            && let known @ (Type::Decimal | Type::Date | Type::Timestamp | Type::Uuid) =
                 Type::record(self.fields(parts))
         {
             return Ok(Shape::Leaf(known));

@@ -265,6 +265,7 @@ fn leaf(ty: &Type) -> &'static str {
         Type::F32 | Type::F64 => "float",
         Type::Char | Type::String => "str",
         Type::Decimal => "aspen.types.Decimal",
+        Type::Date => "aspen.types.date",
         Type::Timestamp => "aspen.types.datetime",
         Type::Uuid => "aspen.types.UUID",
         _ => "int",

@@ -239,7 +239,7 @@ fn leaf(ty: &Type) -> &'static str {
     match ty {
         Type::Bool => "boolean",
         Type::S64 | Type::U64 | Type::Timestamp => "bigint",
-        Type::Char | Type::String | Type::Decimal | Type::Uuid => "string",
+        Type::Char | Type::String | Type::Decimal | Type::Date | Type::Uuid => "string",
         _ => "number",
     }
 }

@@ -279,7 +279,7 @@ fn leaf(ty: &Type) -> String {
     match ty {
         Type::S8 | Type::S16 | Type::S32 | Type::S64 => ty.to_string().replace('s', "i"),
         Type::String => "String".into(),
-        Type::Decimal | Type::Timestamp | Type::Uuid => format!("typed::{ty:?}"),
+        Type::Decimal | Type::Date | Type::Timestamp | Type::Uuid => format!("typed::{ty:?}"),
         _ => ty.to_string(),
     }
 }

@@ -4,7 +4,7 @@
 pub mod forms {
     use std::collections::BTreeMap;
 
-    use aspen_guest::{Column, Decimal, Table, Timestamp, Uuid, context, store, timer};
+    use aspen_guest::{Column, Date, Decimal, Table, Timestamp, Uuid, context, store, timer};
 
     #[derive(Column, serde::Serialize)]
     pub enum Status {
@@ -75,6 +75,11 @@ pub mod forms {
             (0..3_000_000).for_each(|_| _ = std::hint::black_box(&name));
         }
         is_drawn
+    }
+
+    #[export(tag = "days", read_only)]
+    pub fn next_day(day: Date) -> Date {
+        day.succ_opt().unwrap()
     }
 
     /// Reads every field of every row.

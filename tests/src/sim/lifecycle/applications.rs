@@ -8,19 +8,17 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use aspen_client::tables::ImportMode;
 use aspen_client::{
     ChangeSet, Client, Consumer, ConsumerOptions, Error, ErrorKind, FirstRun, GuestFault, KeyRange,
     Lease, ReadAt, Refusal, ScanOptions, Val, Version, ttl,
 };
-use aspen_tables::guest::Operation;
 use madsim::time::{sleep, timeout};
 use rand::{random_bool, random_range};
 
-use super::model::Model;
+use super::model::{COLD, Model, REGISTERS};
+use super::rows::Rows;
 use crate::lifecycle::StateKind;
 use crate::sim::trace::Trace;
-use crate::tables::{self, ITEM};
 
 /// A duration longer than any run.
 pub const DAY: Duration = Duration::from_secs(86_400);
@@ -35,12 +33,6 @@ pub const APP: &str = "app";
 /// The registers of the tenant's access.
 pub const ROLE: &str = "access/role";
 pub const PRINCIPAL: &str = "access/principal";
-
-/// The number of keys and of rows that are written only once, before the first step.
-pub const COLD: u32 = 24;
-
-/// The number of registers that each application keeps writing.
-const REGISTERS: u32 = 8;
 
 /// The number of orders with an idempotency key. Later requests are all repeats.
 const ORDERS: u32 = 64;
@@ -106,7 +98,7 @@ impl Application {
             StateKind::Timers => self.use_timer(&format!("timer/{number}")).await,
             StateKind::IdempotencyKeys => self.order(random_range(0..ORDERS)).await,
             StateKind::Consumers => self.consume().await,
-            StateKind::Tables => self.use_row(number).await,
+            StateKind::Tables => self.rows().operate(number).await,
             StateKind::Components => self.call(number).await,
             StateKind::Quotas => self.use_key(&format!("limited/{number}")).await,
             StateKind::Principals => self.act_as_tenant(number).await,
@@ -271,43 +263,8 @@ impl Application {
         Ok(())
     }
 
-    async fn use_row(&self, id: u32) -> Result<(), Error> {
-        match random_range(0..8) {
-            0 => {
-                let delete = tables::execute(&self.client, id, Operation::Delete, tables::key(id));
-                self.model.write(&[&format!("row/{id}")], None, delete).await.map(drop)
-            }
-            1 => self.import_row(id).await,
-            2 => tables::audit(&self.client).await.map(drop),
-            _ => self.upsert_row(id).await,
-        }
-    }
-
-    fn new_row(&self, id: u32) -> Vec<aspen_tables::value::Value> {
-        let color = ["red", "green", "blue"][random_range(0..3)];
-        tables::row(id, color, Some(id), self.model.next_event() as u32)
-    }
-
-    pub async fn upsert_row(&self, id: u32) -> Result<(), Error> {
-        let row = self.new_row(id);
-        let value = Some(format!("{row:?}"));
-        let upsert = tables::execute(&self.client, id, Operation::Upsert, row);
-        self.model.write(&[&format!("row/{id}")], value, upsert).await.map(drop)
-    }
-
-    async fn import_row(&self, id: u32) -> Result<(), Error> {
-        let table = self.client.tables().describe(ITEM).await?;
-        let row = self.new_row(id);
-        let value = Some(format!("{row:?}"));
-        let fields = table.fields.iter().map(|field| field.name.clone()).zip(row).collect();
-        let import = async {
-            let rejected = self.client.tables().import(ITEM, vec![fields], ImportMode::Upsert);
-            match rejected.await?.pop() {
-                Some((_, reason)) => Err(Error::new(ErrorKind::Conflict, reason.to_string())),
-                None => Ok(()),
-            }
-        };
-        self.model.write(&[&format!("row/{id}")], value, import).await
+    pub fn rows(&self) -> Rows<'_> {
+        Rows { client: &self.client, model: &self.model }
     }
 
     /// Calls a function that the deployed component may lack, and one that always exists.

@@ -8,16 +8,18 @@ use aspen_client::{
     Retention, Val,
 };
 use aspen_tables::schema::Schema;
+use bytes::Bytes;
 use futures::future::join_all;
 use madsim::time::{Instant, sleep};
 
-use super::applications::{APP, Application, COLD, PRINCIPAL, PROBE, ROLE, TICK};
+use super::applications::{APP, Application, PRINCIPAL, PROBE, ROLE, TICK};
 use super::audit::{ALIAS, QUOTA, RETENTION, TENANT};
 use super::flood::{PAGE, PAGE_BYTES};
-use super::model::Model;
+use super::model::{COLD, Model};
 use super::operator::{Operator, tenant_address};
+use super::rows::COLD_ID_MIN;
 use crate::sim::catalog::any_signatures;
-use crate::tables::{INDEXES, ITEM, component, schema};
+use crate::tables::{ITEM, LABELED_INDEXES, component, labeled_schema};
 
 /// How long a request that must succeed is repeated. It may have to wait for a job.
 const INSIST_WAIT: Duration = Duration::from_secs(60);
@@ -41,7 +43,7 @@ impl Operator {
             join_all((0..COLD).map(async |number| {
                 let key = format!("key/cold/{number}");
                 insist("a put", || application.put(&key)).await;
-                insist("an upsert", || application.upsert_row(100 + number)).await;
+                insist("an upsert", || application.rows().upsert(COLD_ID_MIN + number)).await;
             }))
             .await;
         };
@@ -53,7 +55,7 @@ impl Operator {
         let client = &self.client.clone();
         let model = &self.model.clone();
         let probe = &self.components["probe"].clone();
-        let table = &component(&Schema { replicated: self.is_replicated, ..schema(1, &INDEXES) });
+        let table = &table_component(self.is_replicated, 1, &LABELED_INDEXES);
         let install = async {
             let aliases = insist("listing aliases", || client.functions().list()).await;
             for (alias, component) in [(PROBE, probe), (ITEM, table)] {
@@ -79,8 +81,8 @@ impl Operator {
         let replicated = self.is_replicated;
         self.request("migrate", async move |client| {
             let version = client.tables().describe(ITEM).await?.version + 1;
-            let indexes = &INDEXES[usize::from(variant) % INDEXES.len()..];
-            let next = component(&Schema { replicated, ..schema(version, indexes) });
+            let indexes = &LABELED_INDEXES[usize::from(variant) % LABELED_INDEXES.len()..];
+            let next = table_component(replicated, version, indexes);
             client.functions().upload(ITEM, next).await
         });
     }
@@ -90,14 +92,14 @@ impl Operator {
         self.request("change indexes", async move |client| {
             let table = client.tables().describe(ITEM).await?;
             let count = table.indexes.len();
-            if count == INDEXES.len() || (variant % 4 == 0 && count > 0) {
+            if count == LABELED_INDEXES.len() || (variant % 4 == 0 && count > 0) {
                 let name = &table.indexes[usize::from(variant) % count].index.name;
-                let kept = Vec::from_iter(INDEXES.into_iter().filter(|other| other != name));
-                let next = component(&Schema { replicated, ..schema(table.version, &kept) });
+                let kept = Vec::from_iter(LABELED_INDEXES.into_iter().filter(|other| other != name));
+                let next = table_component(replicated, table.version, &kept);
                 client.functions().upload(ITEM, next).await?;
                 return client.tables().drop_index(ITEM, name).await;
             }
-            let next = component(&Schema { replicated, ..schema(table.version, &INDEXES) });
+            let next = table_component(replicated, table.version, &LABELED_INDEXES);
             client.functions().upload(ITEM, next).await.map(drop)
         });
     }
@@ -184,6 +186,10 @@ where
         }
         sleep(Duration::from_millis(200)).await;
     }
+}
+
+fn table_component(replicated: bool, version: u32, indexes: &[&str]) -> Bytes {
+    component(&Schema { replicated, ..labeled_schema(version, indexes) })
 }
 
 async fn set_quota(client: &Client, model: &Model, keys: Option<u64>) -> Result<(), Error> {

@@ -17,6 +17,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use aspen_client::{Commit, Error, ErrorKind, LeaseId, Refusal, Timestamp};
 
+/// The number of keys and of rows that are written only once, before the first step.
+pub const COLD: u32 = 24;
+
+/// The number of registers that each application keeps writing.
+pub const REGISTERS: u32 = 8;
+
 /// The most by which entry time differs from the clocks, which are exact in this test.
 const CLOCK_ERROR_MS: u64 = 100;
 

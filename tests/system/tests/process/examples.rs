@@ -30,6 +30,15 @@ fn process_tpcc_example_meets_the_consistency_conditions() {
     run(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/tpcc"), dir.path());
 }
 
+#[test]
+fn process_forum_example_produces_the_expected_output() {
+    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
+    require(examples.join("bank-js/node_modules/rolldown").exists(), "rolldown");
+    let dir = tempfile::tempdir().unwrap();
+    let _cluster = Server::start(&["dev", path(dir.path()), "--nodes", "3", "--shards", "8"]);
+    run(&examples.join("forum"), dir.path());
+}
+
 /// Runs the script of an example against a cluster.
 fn run(directory: &Path, cluster: &Path) {
     let mut command = Command::new("sh");

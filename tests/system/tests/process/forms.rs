@@ -65,6 +65,15 @@ fn process_exact_types_survive_export_and_import() {
 }
 
 #[test]
+fn process_date_is_an_argument_and_a_result() {
+    let node = start();
+    assert_eq!(node.ok(&["call", "forms", "next-day", "2028-02-28"]).trim(), "2028-02-29");
+    for day in ["2030-02-29", "2030-01-31T00:00:00Z", "9999-12-31"] {
+        assert_ne!(run(&node.dir, &["call", "forms", "next-day", day]).0, 0, "{day}");
+    }
+}
+
+#[test]
 fn process_call_scans_50000_rows_of_ten_fields_with_the_default_fuel() {
     let node = start();
     import(&node, 50_000);

@@ -9,7 +9,7 @@ import os
 import subprocess
 import sys
 import tempfile
-from datetime import datetime, timezone
+from datetime import date, datetime, timezone
 from decimal import Decimal
 from uuid import UUID
 
@@ -23,13 +23,14 @@ ID = UUID("0190a3f4-0000-7000-8000-000000000001")
 FULL = dict(
     id=2**64 - 1, small=2**31 - 1, price="-0.07", at="9999-12-31T23:59:59.999999Z", uuid=str(ID),
     raw="00ff", state="Open", list=[[1], None], map={"a": 0.5}, point={"x": 1, "y": "b"},
-    shape={"circle": 2})
+    shape={"circle": 2}, day="1969-12-31", wide="-12345678901234567890123456.78")
 ROWS = [
     dict(id=1, small=2**31 - 1, price=None, at=None, uuid=None, raw=None, state=None, list=None,
-         map=None, point=None, shape=dict(case="none", circle=None)),
+         map=None, point=None, shape=dict(case="none", circle=None), day=None, wide=None),
     FULL | dict(
         price=Decimal("-0.07"), at=datetime(9999, 12, 31, 23, 59, 59, 999999, timezone.utc),
-        uuid=ID, raw=b"\0\xff", map=[("a", 0.5)], shape=dict(case="circle", circle=2)),
+        uuid=ID, raw=b"\0\xff", map=[("a", 0.5)], shape=dict(case="circle", circle=2),
+        day=date(1969, 12, 31), wide=Decimal("-12345678901234567890123456.78")),
 ]
 MANY = 6_000
 

@@ -63,6 +63,8 @@ fn process_python_reads_tables_into_data_frames_and_yields_to_greenlets() {
         ("price", r#"{"decimal":[12,2]}"#),
         ("at", r#""timestamp""#),
         ("uuid", r#""uuid""#),
+        ("day", r#""date""#),
+        ("wide", r#"{"decimal":[28,2]}"#),
         ("raw", r#""bytes""#),
         ("state", r#"{"enum":["Open"]}"#),
         ("list", r#"{"list":{"option":{"list":"u8"}}}"#),

@@ -45,7 +45,7 @@ fn process_python_sdk_passes_its_tests_in_the_component() {
     assert!(wheels.arg("wheels.py").current_dir(project.file("")).status().unwrap().success());
     let requirements = "--no-index\n--find-links wheels\npinned==1.0\ntzdata==1.0\n";
     project.write("requirements.txt", requirements);
-    run_tests(&project, &["build", "differences", "harness", "tables", "vectors"]);
+    run_tests(&project, &["build", "differences", "harness", "selections", "tables", "vectors"]);
 }
 
 #[test]

@@ -272,6 +272,35 @@ fn process_sql_compares_times_ids_and_nested_decimals_by_value() {
 }
 
 #[test]
+fn process_sql_compares_dates_and_enums_as_text_and_never_misses_a_long_decimal() {
+    let node = Node::start(2);
+    let fields = r#"id u8; due date; level {"enum":["low","high"]}; amount {"decimal":[28,2]}"#;
+    let indexes = json!([
+        {"name": "by_level", "kind": "index", "fields": ["level"]},
+        {"name": "by_amount", "kind": "index", "fields": ["amount"]},
+    ]);
+    create(&node, "t", fields, &["id", "due"], indexes);
+    let long = "12345678901234567890123456.78";
+    let csv = format!("1,2030-01-31,low,0.10\n1,2030-02-01,high,0.20\n2,0001-01-01,low,{long}");
+    load(&node, "t", format!("id,due,level,amount\n{csv}"));
+    for (condition, expected) in [
+        ("due = '2030-01-31'", "2030-01-31"),
+        ("due > date('2030-01-31')", "2030-02-01"),
+        ("due >= '2030-02'", "2030-02-01"),
+        ("level >= 'high' order by level", "2030-02-01 2030-01-31"),
+        ("amount = 0.2", "2030-02-01"),
+    ] {
+        let sql = format!("select due from t where id = 1 and {condition}");
+        assert_eq!(rows(&node, &sql), expected, "{sql}");
+    }
+    assert_eq!(rows(&node, "select sum(amount) from t where id = 1"), "0.3");
+    reports(&node, "select due from t where due = '2030-01-31 00:00:00'", 0, "see date()");
+    reports(&node, "select sum(amount) from t", 2, "SQLite keeps only");
+    let lookup = format!("select due from t where id = 2 and amount = {long}");
+    reports(&node, &lookup, 2, "SQLite keeps only");
+}
+
+#[test]
 fn process_sql_needs_only_the_permissions_of_its_scans() {
     let node = purchases(2, 100);
     for name in ["secret", "u", "v", "w", "x", "zone"] {

@@ -85,6 +85,10 @@ fn scans_select_rows(node: &Node) {
     assert_eq!(ids(node, "a --from 3 --to 6 --reverse"), [5, 4, 3]);
     assert_eq!(ids(node, "a --index by_value --from -2 --limit 3"), [2, 1, 0]);
     assert_eq!(ids(node, "a --index by_value --limit 0"), Vec::from_iter((0..300).rev()));
+    assert_eq!(ids(node, "--any-of b a --from 7 --skip 1 --limit 3"), [7, 8, 8]);
+    assert_eq!(node.does("table scan item a --index by_value --count"), r#"{"count":300}"#);
+    let group = node.does("table scan item b --index total --groups");
+    assert_eq!(group, r#"{"key":{"shop":"b"},"count":2,"sum":5}"#);
     let null = node.ok(&["table", "scan", "item", "b", "", "--index", "by_value"]);
     assert_eq!(null, r#"{"shop":"b","id":7,"value":null}"#);
     assert_eq!(node.does("table scan item --index total"), r#"{"count":302,"sum":-44845}"#);

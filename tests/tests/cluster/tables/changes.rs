@@ -278,15 +278,18 @@ async fn renaming_and_widening_keep_rows_and_ids() {
     let mut new = Schema { version: 1, previous: None, ..schema(2, &INDEXES) };
     new.fields[1].ty = Type::U64;
     new.fields[2].ty = colors(&["blue", "green", "red"]);
+    assert_fails(upload(&client, &new).await, ErrorKind::FailedPrecondition, "cases at the end");
+    new.fields[2].ty = colors(&["green", "red", "blue"]);
     new.fields[4].ty = Type::Option(Type::S64.into());
     upload(&client, &new).await.unwrap();
     assert_eq!((stored(&client, "row/").await, stored(&client, "index/").await), before);
     let fields = client.tables().describe(ITEM).await.unwrap().fields;
     assert_eq!(fields[4].name, "cents");
     execute(&client, 2, Upsert, row(2, "blue", None, 6)).await.unwrap();
-    let mut range = scan("by_color", vec!["s1".into()]);
-    range[2] = Value::List(vec!["green".into(), true.into()]);
-    assert_fails(execute(&client, 1, Scan, range).await, ErrorKind::FunctionError, "no ranges");
+    let mut range = scan("by_color", vec!["s2".into()]);
+    range[2] = Value::List(vec!["red".into(), false.into()]);
+    let after_red = execute(&client, 2, Scan, range).await.unwrap().to_string();
+    assert!(after_red.contains(r#""s2",2,"blue""#), "{after_red}");
     new.fields[2].ty = colors(&["blue", "red"]);
     assert_fails(upload(&client, &new).await, ErrorKind::FailedPrecondition, "declare version 2");
 

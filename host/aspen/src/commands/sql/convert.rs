@@ -88,7 +88,7 @@ pub fn declared_type(ty: &Type) -> String {
         Type::F32 | Type::F64 => "REAL",
         Type::Decimal(Some((precision, scale))) => return format!("DECIMAL({precision},{scale})"),
         Type::Decimal(None) => "DECIMAL",
-        Type::String | Type::Enum(_) | Type::Timestamp | Type::Uuid => "TEXT",
+        Type::String | Type::Enum(_) | Type::Date | Type::Timestamp | Type::Uuid => "TEXT",
         Type::Bytes => "BLOB",
         _ => "JSON TEXT",
     }
@@ -165,7 +165,9 @@ pub fn cell<'a>(row: &'a Row<'_>, at: usize) -> Cell<'a> {
     Cell::Plain(match (field.ty.required(), token) {
         (_, Token::Null) => ValueRef::Null,
         (_, Token::Bool(value)) => ValueRef::Integer(value.into()),
-        (Type::String | Type::Enum(_), Token::Text(text)) => ValueRef::Text(text.as_bytes()),
+        (Type::String | Type::Enum(_) | Type::Date, Token::Text(text)) => {
+            ValueRef::Text(text.as_bytes())
+        }
         (Type::Bytes, Token::Bytes(bytes)) => ValueRef::Blob(bytes),
         (_, Token::Float(number)) if number.is_nan() => return Cell::NotANumber,
         (_, Token::Float(number)) => ValueRef::Real(number),
@@ -270,6 +272,9 @@ pub fn mismatch(ty: &Type, value: ValueRef<'_>) -> Option<&'static str> {
         (Type::F32, ValueRef::Real(it)) if f64::from(it as f32) != it => {
             "a 32-bit float, which cannot have that value"
         }
+        (Type::Date, _) if is_number || text.is_some_and(|text| !is_date_prefix(text)) => {
+            "text such as '2030-01-31'; see date()"
+        }
         (Type::Timestamp, _) if is_number => "text; see datetime() and unixepoch()",
         (Type::Uuid, _) if text.is_some_and(|it| it.len() == 32) => "a UUID with hyphens",
         (Type::Enum(cases), _) if text.is_some_and(|it| !cases.contains(it)) => {
@@ -278,6 +283,11 @@ pub fn mismatch(ty: &Type, value: ValueRef<'_>) -> Option<&'static str> {
         (Type::Bytes, ValueRef::Text(_)) => "a blob, such as x'00ff'",
         _ => return None,
     })
+}
+
+/// Returns true for a year, a month or a date, whose texts sort as expected among dates.
+fn is_date_prefix(text: &str) -> bool {
+    ["", "-01", "-01-01"].iter().any(|rest| scalar::date_of(&[text, rest].concat()).is_some())
 }
 
 /// Converts a value that SQLite compares with the type's values as it is.
@@ -289,6 +299,14 @@ fn typed(ty: &Type, value: ValueRef<'_>) -> Option<Value> {
         (Type::F32 | Type::F64, ValueRef::Integer(it)) if is_small(it as f64) => (it as f64).into(),
         (Type::F32 | Type::F64, ValueRef::Real(it)) => it.into(),
         (Type::Decimal(_), ValueRef::Integer(it)) => Decimal::from(it).into(),
+        // The float may be a rounded constant, so a lookup could miss the row that was meant.
+        (&Type::Decimal(Some((precision, _))), ValueRef::Real(float))
+            if u32::from(precision) > FLOAT_DIGITS =>
+        {
+            let number = to_decimal(float)?;
+            to_float(number.mantissa(), number.scale())?;
+            number.into()
+        }
         (Type::Decimal(_), ValueRef::Real(it)) => to_decimal(it)?.into(),
         (_, ValueRef::Integer(it)) if is_integer => it.into(),
         (_, ValueRef::Real(it)) if is_integer && it.fract() == 0.0 && is_small(it) => {
@@ -309,6 +327,7 @@ fn typed_text(ty: &Type, text: &str) -> Option<Value> {
             .filter(|id| id.to_string().eq_ignore_ascii_case(text))
             .map(Into::into),
         Type::U64 => parse_unsigned(text).map(Into::into),
+        Type::Date => scalar::date_of(text).map(Into::into),
         Type::Timestamp => parse_time(text),
         _ => None,
     }

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::context::EXACT_ALTERNATIVE;
-use super::convert::FLOAT_INTEGER_MAX;
+use super::convert::{FLOAT_DIGITS, FLOAT_INTEGER_MAX};
 use super::tokens::Token;
 
 /// The keywords that may be next to a sign or an asterisk.
@@ -52,6 +52,7 @@ pub struct Estimate {
     pub largest: f64,
     pub is_decimal: bool,
     pub is_float: bool,
+    pub is_date: bool,
     pub is_timestamp: bool,
     /// True for a literal such as 0.1, which is inexact.
     pub is_fraction: bool,
@@ -84,6 +85,11 @@ pub fn warnings(
              to datetime() before comparing"
                 .into(),
         );
+    }
+    if any.is_decimal && tokens.iter().any(is_long_constant) {
+        analysis.warnings.insert(format!(
+            "a constant with more than {FLOAT_DIGITS} digits was rounded; {EXACT_ALTERNATIVE}"
+        ));
     }
     let casts_to_time = |it: &[Token<'_>]| {
         it[0].is("as")
@@ -118,6 +124,7 @@ impl Estimate {
             largest: self.largest.max(other.largest),
             is_decimal: self.is_decimal || other.is_decimal,
             is_float: self.is_float || other.is_float,
+            is_date: self.is_date || other.is_date,
             is_timestamp: self.is_timestamp || other.is_timestamp,
             is_fraction: self.is_fraction || other.is_fraction,
         }
@@ -184,6 +191,10 @@ impl Analysis<'_> {
                 all.largest >= i64::MAX as f64
             };
             self.check(all.is_decimal || is_decimal_constant, is_rounded);
+            if all.is_date {
+                let warning = "arithmetic on dates uses only their years; use julianday()";
+                self.warnings.insert(warning.into());
+            }
             if all.is_timestamp {
                 let warning = "arithmetic on timestamps uses only their years; use unixepoch()";
                 self.warnings.insert(warning.into());
@@ -263,6 +274,13 @@ impl Analysis<'_> {
         };
         self.warnings.insert(format!("{problem}; {EXACT_ALTERNATIVE}"));
     }
+}
+
+/// Returns true for a number that SQLite reads as a float, which cannot keep all of its digits.
+fn is_long_constant(token: &Token<'_>) -> bool {
+    let Token::Number(text) = *token else { return false };
+    let digits = text.split(['e', 'E', 'x', 'X']).next().unwrap_or(text).replace(['.', '_'], "");
+    text.parse::<i64>().is_err() && digits.trim_matches('0').len() > FLOAT_DIGITS as usize
 }
 
 /// Returns true if a token is a time that is compared with a computed one, which lacks the
@@ -351,6 +369,7 @@ mod tests {
             ("price", Estimate { is_decimal: true, ..column }),
             ("units", Estimate { largest: 1e3, ..column }),
             ("ms", Estimate { largest: 2e12, ..column }),
+            ("due", Estimate { is_date: true, ..column }),
             ("at", Estimate { is_timestamp: true, ..column }),
         ];
         let named =
@@ -367,6 +386,7 @@ mod tests {
             "select sum(price), sum(units * 2), 100.0 * count(*) / 3 from t where units % 2 = 0",
             "select 100 * sum(case when price > 1 then 1 else 0 end) / count(*) from t",
             "select (select count(*) from t where price > 1 and at > '2030-01-31T08:00:00Z') + 1",
+            "select max(due) <= '2030-01-31' from t where price < 1e20",
             "select sum(units * units), max(ms) - min(ms) from t where ms > 1700000000000",
             "select date(at) d from t group by d having d = '2030-01-31' or max(at) < '2030-01-31'",
             "select at from t where at > datetime('2030-01-31T08:00:00Z') and at < '2031-01-01'",
@@ -402,6 +422,8 @@ mod tests {
             ("select mod(price, 2) from t", "decimals"),
             ("select cast(at as date) from t", "to"),
             ("select max(at) - min(at) from t", "timestamps"),
+            ("select due + 1 from t", "dates"),
+            ("select 1 from t where price = 0.10000000000000000001", "with"),
             ("select 1 from t where price = units * 0.1", "decimals"),
         ] {
             assert_eq!(first_words(sql), expected, "{sql}");

@@ -5,7 +5,7 @@
 
 use std::ops::Bound;
 
-use aspen_client::tables::{FieldValue, Query};
+use aspen_client::tables::{FieldValue, Query, Selection};
 use rusqlite::vtab::{IndexConstraintOp, IndexInfo};
 
 use super::relation::{Path, Relation};
@@ -119,7 +119,8 @@ impl Plan {
             let below = value((Comparison::Below, *next));
             query.selection.upper = below.map_or(bound(Comparison::AtMost), Bound::Excluded);
         }
-        query.index = path.index.clone().filter(|_| count > 0);
+        let is_narrowed = query.selection != Selection::new([]);
+        query.index = path.index.clone().filter(|_| is_narrowed);
         query
     }
 

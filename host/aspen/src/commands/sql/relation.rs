@@ -106,21 +106,27 @@ impl Relation {
         };
         let position =
             |name: &String| table.fields.iter().position(|it| it.names().any(|it| it == name));
-        let indexes = table.indexes.iter().map(|it| &it.index).filter(|it| !it.is_aggregate());
+        // An index on a list has a row once for each element, and SQL compares whole lists.
+        let indexes = table.indexes.iter().map(|entry| &entry.index);
+        let indexes = indexes
+            .filter(|index| !index.is_aggregate() && index.list_field(&table.fields).is_none());
         let path = |index: Option<&aspen_client::tables::Index>| {
             let columns = Vec::from_iter(layout::ordering(&table.key, index).filter_map(position));
             Path {
                 index: index.map(|it| it.name.clone()),
                 is_unique: index.is_none_or(|it| it.kind == IndexKind::Unique),
-                starts_with_range: index.is_none()
-                    && table.fields[columns[0]].ty.integers().is_some(),
+                starts_with_range: match index {
+                    Some(index) => index.table_wide,
+                    None => table.fields[columns[0]].ty.integers().is_some(),
+                },
                 columns,
             }
         };
         [None].into_iter().chain(indexes.map(Some)).map(path).collect()
     }
 
-    /// Returns false if the keys of a column's values are not in SQL's order.
+    /// Returns false if the keys of a column's values are not in SQL's order. An enum's keys have
+    /// the declared order of its cases, but SQL compares their names.
     pub fn has_ranges(&self, column: usize) -> bool {
         self.fields().get(column).is_none_or(|it| !matches!(it.ty.required(), Type::Enum(_)))
     }
@@ -144,12 +150,12 @@ impl Relation {
             return keys(snapshot, &query.selection).map(Some);
         };
         let index = query.index.as_ref().map(|name| table.index(name)).transpose()?;
-        let rows = if equal.is_empty() && (integer(lower).is_some() || integer(upper).is_some()) {
+        let index = index.map(|entry| &entry.index);
+        let is_all_tags = index.is_none() && equal.is_empty();
+        let rows = if is_all_tags && (integer(lower).is_some() || integer(upper).is_some()) {
             let tags = integer(lower).unwrap_or(i128::MIN)..=integer(upper).unwrap_or(i128::MAX);
             snapshot.rows_of_tags(table, tags)?
-        } else if !equal.is_empty()
-            && query.selection.clone().range(table.shape(), index.map(|it| &it.index)).is_err()
-        {
+        } else if !is_all_tags && query.selection.range(table.shape(), index).is_err() {
             return Ok(None);
         } else {
             snapshot.rows(table, query)?

@@ -356,6 +356,7 @@ fn named_columns(tokens: &[Token<'_>], sources: &[Arc<Source>]) -> BTreeMap<Stri
                     largest: source.columns.largest(at),
                     is_decimal: ty.is_some_and(convert::has_decimal),
                     is_float: matches!(ty, Some(Type::F32 | Type::F64)),
+                    is_date: ty == Some(&Type::Date),
                     is_timestamp: ty == Some(&Type::Timestamp),
                     is_fraction: false,
                 };

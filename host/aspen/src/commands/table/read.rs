@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use aspen_client::tables::{Descriptor, IndexKind, Query, Row, TableState, Total};
+use aspen_client::tables::{Descriptor, FieldValue, Group, Query, Row, TableState, Total, any_of};
 use aspen_client::{Client, ReadAt, ShardId};
 use aspen_core::placement::descriptor_key;
 use aspen_import::versioned;
@@ -21,8 +21,11 @@ Examples:
   aspen table scan booking UA1545
   # Use an index on (status, until), with a bound on `until`
   aspen table scan booking UA1545 waiting --index by_status --from 1700
-  # Print a sum over all flights
-  aspen table scan booking --index revenue";
+  # Count the bookings of two flights
+  aspen table scan booking --any-of UA1545 UA90 --count
+  # Print a sum over all flights, and then for each flight
+  aspen table scan booking --index revenue
+  aspen table scan booking --index revenue --groups";
 
 /// `aspen table scan`
 #[derive(Debug, Args)]
@@ -31,17 +34,22 @@ pub struct Scan {
     /// The name of the table.
     pub table: String,
     /// Values for the leading fields of the primary key or index. The tag comes first, except in a
-    /// global index. In an optional field, an empty argument is null.
+    /// global or table-wide index. The value for a list is one of its elements. In an optional
+    /// field, an empty argument is null.
     #[arg(value_name = "VALUE", allow_negative_numbers = true)]
     pub values: Vec<String>,
     /// Read this index instead of the primary key. For a count or sum, print the total.
     #[arg(long, value_name = "NAME")]
     pub index: Option<String>,
+    /// Several values for the next field. Their rows are merged in the order of the fields that
+    /// follow, and --from and --to apply to the first of those.
+    #[arg(long, value_name = "VALUE", num_args = 1.., allow_negative_numbers = true)]
+    pub any_of: Vec<String>,
     /// Include only rows in which the next field is at least this value.
-    #[arg(long, value_name = "VALUE", allow_negative_numbers = true, requires = "values")]
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     pub from: Option<String>,
     /// Include only rows in which the next field is less than this value.
-    #[arg(long, value_name = "VALUE", allow_negative_numbers = true, requires = "values")]
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     pub to: Option<String>,
     /// Scan in reverse order.
     #[arg(long)]
@@ -49,6 +57,15 @@ pub struct Scan {
     /// Maximum number of rows; 0 means no limit.
     #[arg(long, default_value_t = 100)]
     pub limit: usize,
+    /// Omit this many rows at the start.
+    #[arg(long, value_name = "ROWS", default_value_t = 0)]
+    pub skip: usize,
+    /// Print the number of selected rows instead of the rows.
+    #[arg(long, conflicts_with = "limit")]
+    pub count: bool,
+    /// For a count or sum, print each group instead of the total.
+    #[arg(long, requires = "index", conflicts_with_all = ["count", "limit", "skip", "reverse"])]
+    pub groups: bool,
     /// Read as of a past time: 10m (ago) or 2030-01-31T08:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = at)]
     pub at: Option<ReadAt>,
@@ -85,14 +102,22 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
     let table = descriptor(client, name, at).await?;
     let mut query = query(&table, options)?;
     let index = options.index.as_ref().and_then(|name| table.index(name).ok());
-    if let Some(index) = index.map(|it| &it.index).filter(|index| index.is_aggregate()) {
-        let Total { count, sum } = client.tables().total(name, &query, at).await?;
-        // A sum may exceed the 64 bits that `serde_json` supports.
-        return print_line(&match index.kind {
-            IndexKind::Count => format!(r#"{{"count":{count}}}"#),
-            _ => format!(r#"{{"count":{count},"sum":{sum}}}"#),
-        });
+    if options.groups {
+        let mut lines = String::new();
+        for Group { key, count, sum } in client.tables().groups(name, &query, at).await? {
+            lines += &format!("{{\"key\":{},{}}}\n", key.fields, total_members(count, &sum));
+        }
+        return try_print(lines.as_bytes()).map(|_| ());
     }
+    if index.is_some_and(|entry| entry.index.is_aggregate()) {
+        let Total { count, sum } = client.tables().total(name, &query, at).await?;
+        return print_line(&format!("{{{}}}", total_members(count, &sum)));
+    }
+    if options.count {
+        let count = client.tables().count(name, &query, at).await?;
+        return print_line(&format!(r#"{{"count":{count}}}"#));
+    }
+
     // Rows of an earlier version must not look like current ones to an import.
     let current = client.tables().describe(name).await.ok().map(|it| it.version);
     let fields = |row: Row| if Some(row.version) == current { row.fields } else { versioned(row) };
@@ -110,16 +135,25 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
             return Ok(());
         }
         let Some(cursor) = page.next else {
-            let is_empty = page.rows.is_empty() && query.after.is_none();
+            let is_empty = page.rows.is_empty() && query.after.is_none() && query.skip == 0;
             if let (Some(first), Some(index)) = (options.values.first(), index)
                 && is_empty
-                && !index.index.global
+                && index.index.has_tag()
             {
                 eprintln!("(no rows; the index is local, so {first} is the {})", table.key[0]);
             }
             return Ok(());
         };
         (left, query.after) = (left - page.rows.len(), Some(cursor));
+        query.skip = 0;
+    }
+}
+
+/// Formats a total as members of a JSON object. A sum may exceed the 64 bits of `serde_json`.
+fn total_members(count: i128, sum: &FieldValue) -> String {
+    match sum {
+        FieldValue::Null => format!(r#""count":{count}"#),
+        _ => format!(r#""count":{count},"sum":{sum}"#),
     }
 }
 
@@ -136,18 +170,24 @@ fn query(table: &Descriptor, options: &Scan) -> Result<Query, Failure> {
         let name = names.get(at).ok_or_else(|| {
             Failure::usage(format!("too many values: the fields are ({})", names.join(", ")))
         })?;
-        let ty = &field(&table.fields, name)?.ty;
+        let ty = field(&table.fields, name)?.ty.element();
         // As in CSV, `""` is an empty string. A bound cannot be null.
         let is_quoted = text == "\"\"";
         let ty = if at < values.len() && !is_quoted { ty } else { ty.required() };
         let text = if is_quoted { "" } else { text };
         Ok(ty.parse_text(text).map_err(|error| error.within(name))?)
     };
-    let bound = |text: &Option<String>| text.as_ref().map(|text| parse((values.len(), text)));
     let equal: Result<Vec<_>, _> = values.iter().enumerate().map(parse).collect();
     let mut query = Query::rows(equal?);
+    if !options.any_of.is_empty() {
+        let choices = options.any_of.iter().map(|text| parse((values.len(), text)));
+        query.selection.equal.push(any_of(choices.collect::<Result<Vec<_>, _>>()?));
+    }
+    let bounded = query.selection.equal.len();
+    let bound = |text: &Option<String>| text.as_ref().map(|text| parse((bounded, text)));
     query.selection.lower = bound(from).transpose()?.map_or(Bound::Unbounded, Bound::Included);
     query.selection.upper = bound(to).transpose()?.map_or(Bound::Unbounded, Bound::Excluded);
     (query.index, query.reverse) = (options.index.clone(), options.reverse);
+    query.skip = options.skip;
     Ok(query)
 }

@@ -46,12 +46,14 @@ from ._selection import Selection
 from ._tables import RowWatch, Table
 from ._timers import Timers
 from .types import (
+    AnyOf,
     Change,
     ChangeSet,
     Condition,
     DryRun,
     Duration,
     Err,
+    Group,
     Item,
     KeyRange,
     Ok,
@@ -67,9 +69,11 @@ from .types import (
     Total,
     TypedDict,
     Written,
+    any_of,
 )
 
 __all__ = [
+    "AnyOf",
     "AsyncClient",
     "AsyncComponent",
     "AsyncConsumer",
@@ -94,6 +98,7 @@ __all__ = [
     "DynamicComponent",
     "Err",
     "Functions",
+    "Group",
     "Item",
     "KeyRange",
     "Leases",
@@ -120,6 +125,7 @@ __all__ = [
     "Watch",
     "WatchFrom",
     "Written",
+    "any_of",
     "connect",
     "connect_async",
     "errors",

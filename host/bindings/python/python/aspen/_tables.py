@@ -9,7 +9,7 @@ from . import _arguments, _aspen
 from ._arguments import ReadAt, WatchFrom
 from ._feed import _Watch
 from ._selection import Selection
-from .types import RowChange, Total
+from .types import Group, RowChange, Total
 
 R = TypeVar("R")
 
@@ -18,8 +18,9 @@ class Table(Generic[R]):
     """Reads and watches the rows of a table. Use ``client.table(name)`` to create one.
 
     ``conditions`` are values for the leading fields of the primary key or the index. They start
-    with the tag, or with the first field of a global index. The last may be a :class:`Range`,
-    unless it is the first. No conditions select everything.
+    with the tag, except in a global or table-wide index. The value for a list is one of its
+    elements. Each may be an :func:`any_of`, and the last may be a :class:`Range` unless it is for
+    the tag. No conditions select everything.
     """
 
     def __init__(self, inner: Any, loop: _aspen.EventLoop | None) -> None:
@@ -35,15 +36,38 @@ class Table(Generic[R]):
         *conditions: object,
         index: str | None = None,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: ReadAt = None,
     ) -> Generator[R, None, None]:
-        """Iterates over rows in the order of an index, or of the primary key."""
-        options = _arguments.limit(limit), reverse, _arguments.read_at(at)
-        scan = self._inner.scan(_arguments.selection(index, conditions), *options, self._loop)
+        """Iterates over rows in the order of an index, or of the primary key.
+
+        The first ``skip`` rows are omitted, and only their keys are read.
+        """
+        selection = _arguments.selection(index, conditions)
+        options = _arguments.limit(limit), _arguments.natural("skip", skip), reverse
+        scan = self._inner.scan(selection, *options, _arguments.read_at(at), self._loop)
         while (page := scan.next_page(self._loop)) is not None:
             for row in page:
                 yield row
+
+    def count(
+        self,
+        *conditions: object,
+        index: str | None = None,
+        limit: int | None = None,
+        at: ReadAt = None,
+    ) -> int:
+        """Counts up to ``limit`` selected rows in one snapshot, by reading only their keys."""
+        selection = _arguments.selection(index, conditions)
+        options = _arguments.limit(limit), _arguments.read_at(at)
+        return cast(int, self._inner.count(selection, *options, self._loop))
+
+    def exists(
+        self, *conditions: object, index: str | None = None, at: ReadAt = None
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self.count(*conditions, index=index, limit=1, at=at) > 0
 
     def select(
         self,
@@ -65,6 +89,12 @@ class Table(Generic[R]):
         """Returns the count or sum ``index`` over the selected groups."""
         selection = _arguments.selection(index, conditions)
         return cast(Total, self._inner.total(selection, _arguments.read_at(at), self._loop))
+
+    def groups(self, *conditions: object, index: str, at: ReadAt = None) -> list[Group]:
+        """Returns up to 10,000 selected groups of the count or sum ``index``, in its order."""
+        selection = _arguments.selection(index, conditions)
+        groups = self._inner.groups(selection, _arguments.read_at(at), self._loop)
+        return [Group(**group) for group in groups]
 
     def watch(self, *conditions: object, start: WatchFrom = None) -> RowWatch[R]:
         """Watches a range of the primary key. For ``start``, see :meth:`Client.watch`."""

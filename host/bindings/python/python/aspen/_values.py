@@ -1,4 +1,4 @@
-"""Decimals, timestamps and UUIDs, and the stored results of ``transact_once``.
+"""Decimals, dates, timestamps and UUIDs, and the stored results of ``transact_once``.
 
 A stored result is JSON. A value that JSON would alter is written as ``{"$TYPE": ...}``; see
 docs/guides/idempotency.md. Guarantees that a result is read back unchanged, or is refused.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
@@ -25,11 +25,15 @@ def from_micros(micros: int) -> datetime:
     return _EPOCH + micros * _MICROSECOND
 
 
+def from_date_text(text: str) -> date:
+    return date.fromisoformat(text)
+
+
 def to_text(value: object) -> str | None:
-    """Returns the text of a decimal, a timestamp or a UUID, and ``None`` for other values."""
+    """Returns the text of a decimal, a date, a timestamp or a UUID, or else ``None``."""
     if isinstance(value, datetime):
         return _in_utc(value).isoformat()
-    return str(value) if isinstance(value, (str, Decimal, UUID)) else None
+    return str(value) if isinstance(value, (str, Decimal, date, UUID)) else None
 
 
 def dump_result(value: object) -> str:
@@ -76,6 +80,7 @@ def _untag(fields: dict[str, Any]) -> Any:
 _WRITERS: dict[type, tuple[str, Callable[[Any], Any]]] = {
     bytes: ("$bytes", bytes.hex),
     Decimal: ("$decimal", str),
+    date: ("$date", str),
     datetime: ("$timestamp", lambda it: str((_in_utc(it) - _EPOCH) // _MICROSECOND)),
     UUID: ("$uuid", str),
     tuple: ("$tuple", lambda it: _tag(list(it))),
@@ -90,6 +95,7 @@ _READERS |= {
     "$integer": int,
     "$float": float,
     "$bytes": bytes.fromhex,
+    "$date": from_date_text,
     "$timestamp": lambda it: from_micros(int(it)),
     "$undefined": lambda _: None,
 }

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
-from datetime import datetime as datetime, timedelta
+from datetime import date as date, datetime as datetime, timedelta
 from decimal import Decimal as Decimal
 from types import EllipsisType
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, Union
@@ -115,16 +116,46 @@ class Range(Generic[T]):
     lte: T | None = None
 
 
+@dataclass(frozen=True)
+class AnyOf(Generic[T]):
+    """Several values for a field of a table. Use :func:`any_of` to create one."""
+
+    values: tuple[T, ...]
+
+
+def any_of(values: Iterable[T]) -> AnyOf[T]:
+    """Matches any of several values in a selection, like SQL's ``IN``.
+
+    The rows are merged in the order of the fields that follow. A selection may have up to 1,000
+    combinations of values.
+    """
+    # Iterating over a single value would yield its characters.
+    if isinstance(values, (str, bytes, bytearray, memoryview)):
+        raise TypeError(f"values: expected an iterable of values, not {type(values).__name__}")
+    return AnyOf(tuple(values))
+
+
 #: The type of ``...``, which stands for a field without a condition. ``None`` selects nulls.
 Omitted = EllipsisType
 #: A condition on a field of a table.
-Condition = Union[T, Range[T], Omitted]
+Condition = Union[T, AnyOf[T], Range[T], Omitted]
 
 
 @dataclass(frozen=True)
 class Total:
     """The number of rows in some groups, and the sum of a field over them."""
 
+    count: int
+    #: An ``int`` or a ``Decimal``, or ``None`` for a count.
+    sum: Any
+
+
+@dataclass(frozen=True)
+class Group:
+    """One group of a count or sum."""
+
+    #: The tag, unless the index is global or table-wide, and the fields of the index.
+    key: tuple[Any, ...]
     count: int
     #: An ``int`` or a ``Decimal``, or ``None`` for a count.
     sum: Any

@@ -10,6 +10,10 @@ use crate::client_gen::names::{identifier, quoted};
 use crate::client_gen::python::snake;
 
 const AT: &str = "at: aspen.ReadAt = None";
+const LIMIT: &str = "limit: int | None = None";
+
+/// The methods that read only the keys of the selected rows.
+const ON_KEYS: [(&str, Verb); 2] = [("count", Verb::Count), ("exists", Verb::Exists)];
 
 pub(super) fn write(model: &Model<'_>) -> String {
     let mut out = String::new();
@@ -70,7 +74,10 @@ struct Class<'a> {
 enum Verb {
     Get,
     Scan,
+    Count,
+    Exists,
     Total,
+    Groups,
     Watch,
 }
 
@@ -100,10 +107,25 @@ class {class}:
         for (name, verb) in [("get", Verb::Get), ("scan", Verb::Scan), ("watch", Verb::Watch)] {
             out += &self.method(&scope.take(name.into()), verb, None);
         }
+        // The indexes take their names first, so that these do not depend on the other methods.
+        let mut names = vec![];
         for index in &schema.indexes {
-            let verb = if index.is_aggregate() { Verb::Total } else { Verb::Scan };
-            let name = scope.take(snake(&identifier(&index.name), &[]));
-            out += &self.method(&name, verb, Some(index));
+            names.push(scope.take(snake(&identifier(&index.name), &[])));
+        }
+        for (name, verb) in ON_KEYS {
+            out += &self.method(&scope.take(name.into()), verb, None);
+        }
+        for (index, name) in schema.indexes.iter().zip(names) {
+            if index.is_aggregate() {
+                out += &self.method(&name, Verb::Total, Some(index));
+                let groups = scope.take(format!("{name}_groups"));
+                out += &self.method(&groups, Verb::Groups, Some(index));
+            } else {
+                out += &self.method(&name, Verb::Scan, Some(index));
+                for (suffix, verb) in ON_KEYS {
+                    out += &self.method(&scope.take(format!("{name}_{suffix}")), verb, Some(index));
+                }
+            }
         }
         out
     }
@@ -111,17 +133,23 @@ class {class}:
     fn method(&self, name: &str, verb: Verb, index: Option<&Index>) -> String {
         let row = &self.table.row;
         let prefix = self.prefix();
-        let scan = ["limit: int | None = None", "reverse: bool = False", AT];
+        let scan = [LIMIT, "skip: int = 0", "reverse: bool = False", AT];
         let watch = ["start: aspen.WatchFrom = None"];
         let (target, options, returns): (_, &[&str], _) = match verb {
             Verb::Get => ("get", &[AT], format!("{row} | None")),
             Verb::Scan => ("scan", &scan, format!("typing.{prefix}Iterator[{row}]")),
+            Verb::Count => ("count", &[LIMIT, AT], "int".into()),
+            Verb::Exists => ("exists", &[AT], "bool".into()),
             Verb::Total => ("total", &[AT], "aspen.Total".into()),
+            Verb::Groups => ("groups", &[AT], "typing.Sequence[aspen.Group]".into()),
             Verb::Watch => ("watch", &watch, format!("aspen.{prefix}RowWatch[{row}]")),
         };
         let docs = match verb {
             Verb::Get => "Returns the row with this primary key.".into(),
             Verb::Watch => "Watches the rows that `scan` would select.".into(),
+            Verb::Count => "Counts the selected rows by reading their keys.".into(),
+            Verb::Exists => "Returns whether any row is selected.".into(),
+            Verb::Groups => "Returns the selected groups, in order.".into(),
             Verb::Scan | Verb::Total => self.table.summary(index),
         };
         let names: Vec<&str> = options.iter().filter_map(|it| it.split(':').next()).collect();
@@ -130,11 +158,17 @@ class {class}:
         let mut args = vec![];
         for (at, field) in self.table.ordering(index).into_iter().enumerate() {
             let name = scope.take(snake(&identifier(&field.name), &["self"]));
-            let ty = reference(self.model, field.ty.required());
-            let null = if matches!(field.ty, Type::Option(_)) { " | None" } else { "" };
-            params.push(match (verb, at) {
-                (Verb::Get, _) => format!("{name}: {ty}"),
-                (_, 0) => format!("{name}: {ty} | aspen.Omitted = ..."),
+            let element = field.ty.element();
+            let ty = reference(self.model, element.required());
+            // A global index omits the rows whose first field is null.
+            let omits_nulls = at == 0 && index.is_some_and(|index| index.global);
+            let is_optional = matches!(element, Type::Option(_)) && !omits_nulls;
+            let null = if is_optional { " | None" } else { "" };
+            let is_tag = at == 0 && index.is_none_or(Index::has_tag);
+            params.push(match verb {
+                Verb::Get => format!("{name}: {ty}"),
+                Verb::Watch if is_tag => format!("{name}: {ty} | aspen.Omitted = ..."),
+                _ if is_tag => format!("{name}: {ty} | aspen.AnyOf[{ty}] | aspen.Omitted = ..."),
                 _ => format!("{name}: aspen.Condition[{ty}]{null} = ..."),
             });
             args.push(name);
@@ -158,6 +192,7 @@ fn reference(model: &Model<'_>, ty: &Type) -> String {
         Type::F32 | Type::F64 => "float".into(),
         Type::String => "str".into(),
         Type::Decimal(_) => "aspen.types.Decimal".into(),
+        Type::Date => "aspen.types.date".into(),
         Type::Timestamp => "aspen.types.datetime".into(),
         Type::Uuid => "aspen.types.UUID".into(),
         Type::List(ty) if **ty == Type::U8 => "bytes".into(),

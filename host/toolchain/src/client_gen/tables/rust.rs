@@ -68,7 +68,7 @@ impl {client} {{
     );
     let method = |name: &str, docs: &str, kind: &str, index: Option<&Index>| {
         let fields = table.ordering(index).into_iter().rfold("()".to_string(), |rest, field| {
-            format!("({}, {rest})", reference(model, field.ty.required()))
+            format!("({}, {rest})", reference(model, field.ty.element().required()))
         });
         let open = format!("    pub fn {name}(&self) -> typed::Select<");
         let signature = wrapped(&open, &[format!("typed::{kind}"), fields], "> {");
@@ -87,15 +87,23 @@ impl {client} {{
     let mut scope = Scope::new(&["new", "clone", "get", "scan", "watch"]);
     for index in &schema.indexes {
         let name = scope.take(snake(&identifier(&index.name), &[]));
-        let kind = match Total::default().typed_sum(&schema.fields, index) {
-            _ if !index.is_aggregate() => &rows,
-            Ok(Value::Decimal(_)) => "Groups<typed::Decimal>",
-            Ok(Value::Integer(_)) => "Groups<i128>",
-            _ => "Groups<()>",
-        };
-        out += &method(&name, &table.summary(Some(index)), kind, Some(index));
+        let kind = if index.is_aggregate() { groups(model, table, index) } else { rows.clone() };
+        out += &method(&name, &table.summary(Some(index)), &kind, Some(index));
     }
     out + "}\n"
+}
+
+/// Returns the marker of a count or sum, which has the types of its sum and of a group's key.
+fn groups(model: &Model<'_>, table: &Table<'_>, index: &Index) -> String {
+    let sum = match Total::default().typed_sum(&table.schema.fields, index) {
+        Ok(Value::Decimal(_)) => "typed::Decimal",
+        Ok(Value::Integer(_)) => "i128",
+        _ => "()",
+    };
+    let fields = table.ordering(Some(index));
+    let types = Vec::from_iter(fields.iter().map(|field| reference(model, field.ty.element())));
+    let comma = if types.len() == 1 { "," } else { "" };
+    format!("Groups<{sum}, ({}{comma})>", types.join(", "))
 }
 
 fn get(model: &Model<'_>, table: &Table<'_>) -> String {
@@ -121,7 +129,7 @@ fn reference(model: &Model<'_>, ty: &Type) -> String {
         Type::String => "String".into(),
         Type::Bytes => "Vec<u8>".into(),
         Type::Decimal(_) => "typed::Decimal".into(),
-        Type::Timestamp | Type::Uuid => format!("typed::{ty:?}"),
+        Type::Date | Type::Timestamp | Type::Uuid => format!("typed::{ty:?}"),
         Type::Option(ty) => format!("Option<{}>", inner(ty)),
         Type::List(ty) => format!("Vec<{}>", inner(ty)),
         Type::Map(ty) => format!("Vec<(String, {})>", inner(ty)),

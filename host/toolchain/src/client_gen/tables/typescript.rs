@@ -48,14 +48,17 @@ fn client(model: &Model<'_>, table: &Table<'_>) -> String {
     let tuple = |open: &str, index: Option<&Index>, close: &str| {
         let mut scope = Scope::new(KEYWORDS);
         let labeled = |Field { name, ty, .. }: &Field| {
-            format!("{}: {}", scope.take(name.clone()), reference(model, ty))
+            format!("{}: {}", scope.take(name.clone()), reference(model, ty.element()))
         };
         wrapped(open, &Vec::from_iter(table.ordering(index).into_iter().map(labeled)), close)
     };
     let [indexes, totals] = [false, true].map(|is_aggregate| {
         let all = schema.indexes.iter().filter(|index| index.is_aggregate() == is_aggregate);
-        let all: String =
-            all.map(|it| tuple(&format!("    {}: [", it.name), Some(it), "];")).collect();
+        let all = String::from_iter(all.map(|index| {
+            let open = if index.has_tag() { "[" } else { "{ allTags: [" };
+            let close = if index.has_tag() { "];" } else { "] };" };
+            tuple(&format!("    {}: {open}", index.name), Some(index), close)
+        }));
         if all.is_empty() { "{}".into() } else { format!("{{\n{all}  }}") }
     });
     let lines: Vec<String> = table.declaration().iter().map(|line| quoted(line, '\'')).collect();
@@ -89,7 +92,7 @@ fn reference(model: &Model<'_>, ty: &Type) -> String {
     match ty {
         Type::Bool => "boolean".into(),
         Type::S64 | Type::U64 | Type::Timestamp => "bigint".into(),
-        Type::String | Type::Decimal(_) | Type::Uuid => "string".into(),
+        Type::String | Type::Decimal(_) | Type::Date | Type::Uuid => "string".into(),
         Type::Bytes => "Uint8Array".into(),
         Type::List(ty) if **ty == Type::U8 => "Uint8Array".into(),
         Type::Option(ty) => format!("{} | undefined", inner(ty)),

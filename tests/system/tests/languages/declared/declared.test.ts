@@ -60,6 +60,7 @@ test('values of every type cross the boundary unchanged', async () => {
     blob: Uint8Array.of(0, 255),
     octets: [0, 255],
     exact: ['-1.50', -1n, '0190b5a0-7d7d-7000-8000-0000000000ff'],
+    day: '0001-02-03',
     scores: { b: -1, ['__proto__']: 2, '': undefined },
     state: 'in_progress',
     rights: { read: false, grantAll: true },

@@ -78,6 +78,7 @@ const fields = {
   blob: t.bytes,
   octets: t.list(t.u8),
   exact: t.tuple(t.decimal(), t.timestamp, t.uuid),
+  day: t.date,
   scores: t.map(t.option(t.s32)),
   state: t.enum('in_progress', 'Done', 'done', '2 €', 'utf8-x61'),
   rights: t.flags('read', 'grantAll'),

@@ -2,7 +2,7 @@
 
 from collections import OrderedDict
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum, Flag, auto
 from typing import Generic, Literal, TypeVar
@@ -102,6 +102,7 @@ class Everything:
     blob: bytes
     octets: list[U8]
     exact: tuple[Decimal, datetime | None, UUID]
+    day: date
     scores: dict[str, Color | None]
     lists: tuple[List, ...]
     currency: Literal["USD", "usd", "in_kind", "2 €"]

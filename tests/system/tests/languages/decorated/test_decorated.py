@@ -3,7 +3,7 @@
 import json
 import unittest
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
 from uuid import UUID
@@ -22,6 +22,7 @@ VALUE = Everything(
     blob=b"\0\xff",
     octets=[0, 255],
     exact=(Decimal("-1.50"), datetime(1969, 1, 2, 3, 4, 5, 6, UTC), UUID(int=255)),
+    day=date(1, 2, 3),
     scores={"b": Color.LIGHT_RED, "": None, "a": Color.GREEN},
     lists=(List("x", unitPrice=-128), List("", unitPrice=1)),
     currency="in_kind",
@@ -74,6 +75,11 @@ class DecoratedTest(unittest.TestCase):
         other = replace(VALUE, currency="2 €", terms=Cash(), outcome=Ok(None), rights=Rights(5))
         for value in (VALUE, empty, other):
             self.assertEqual(self.shard.call(more.same, value), value)
+
+    def test_datetime_is_not_a_date(self) -> None:
+        value = replace(VALUE, day=datetime(2030, 1, 31, tzinfo=UTC))
+        with self.assertRaisesRegex(TypeError, "must be date, not datetime"):
+            self.shard.call(more.same, value)
 
     def test_timer_receives_the_declared_types(self) -> None:
         self.shard.call(more.later, VALUE)

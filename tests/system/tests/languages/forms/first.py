@@ -2,7 +2,7 @@
 
 import math
 import os
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from unittest import TestCase
 from uuid import UUID
@@ -33,6 +33,11 @@ with aspen.connect(os.environ["ASPEN_CONNECT"]) as client:
     forms += [once("row", ROW), once("row", None)]
     assert list(map(repr, forms)) == [repr(ROW)] * 5, forms
     once("scalars", [7, math.inf, {"$integer": "1"}, *ROW.values()])
+
+    day = client.query("forms", "next-day", date(2028, 2, 28))
+    assert [day, once("day", day), once("day", None)] == [date(2028, 2, 29)] * 3
+    with TestCase().assertRaisesRegex(TypeError, "datetime"):
+        client.query("forms", "next-day", datetime(2028, 2, 28))
 
     for field, value in [
         ("unit_price", 0.1),

@@ -21,11 +21,15 @@ assert.deepEqual(await client.table('ticket').get([row.team, row.id]), row);
 await client.call('forms', 'save', [row]);
 assert.deepEqual(await client.query('forms', 'load', [row.team, row.id]), row);
 await assert.rejects(client.call('forms', 'save', [{ ...row, unitPrice: 0.1 }]), TypeError);
+assert.equal(await client.query('forms', 'next-day', ['2028-02-28']), '2028-02-29');
+await assert.rejects(client.query('forms', 'next-day', ['2030-02-30']), RangeError);
+await assert.rejects(client.query('forms', 'next-day', [new Date()]), TypeError);
 
 const once = (key, result) =>
   client.withIdempotencyKey(key).transactOnce('order', async (it) => (it.put(key, 'x'), result));
 assert.deepEqual(await once('scalars'), [7, Infinity, { $integer: '1' }, ...Object.values(row)]);
 assert.deepEqual([await once('own', row), await once('own')], [row, row]);
+assert.equal(await once('day'), '2028-02-29');
 await assert.rejects(once('map', new Map([['a', 1]])), TypeError);
 assert.ok(!(await client.get('map')));
 await client.close();

@@ -21,6 +21,7 @@ from typing import Any
 import aspen_guest
 import pinned
 import rows
+import tasks
 import wit_world
 from aspen_guest import Err, Key, context, store, timers
 

@@ -3,7 +3,7 @@
 import enum
 import math
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Annotated, Literal, NewType
 from uuid import UUID
@@ -83,6 +83,20 @@ SAMPLES = [
            ["a", "b"], {}, (1, "y"), Place(-1.0, 1), Cash(), Decimal("0.00"), Decimal(-3),
            datetime(1969, 12, 31, 23, 59, 59, 999999, UTC), UUID(int=2**128 - 1), Rights.READ),
 ]  # fmt: skip
+
+
+@dataclass
+class Debt:
+    account: U8
+    amount: Annotated[Decimal, Digits(28, 2)]
+    due: date
+    priority: Literal["low", "high"]
+
+
+debts = Table(Debt, tag="account", key="amount")
+debts_by_due = debts.index("by_due", "-due")
+debts_by_priority = debts.index("by_priority", "priority")
+owed = debts.sum("owed", of="amount")
 
 
 @dataclass

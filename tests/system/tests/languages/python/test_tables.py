@@ -25,7 +25,8 @@ class Tree:
 
 class DeclarationTest(unittest.TestCase):
     def test_schema_matches_the_vector(self) -> None:
-        indexes = [{"descending": [], "global": False} | it for it in VECTOR["schema"]["indexes"]]
+        defaults = {"descending": [], "global": False, "table_wide": False}
+        indexes = [defaults | it for it in VECTOR["schema"]["indexes"]]
         expected = VECTOR["schema"] | {"indexes": indexes, "encoding": "json"}
         self.assertEqual(SCHEMAS["sample"], expected)
 
@@ -101,6 +102,17 @@ class TableTest(unittest.TestCase):
         }.items():
             code = f"SAMPLES[0].{change}", "samples.update(SAMPLES[0])"
             self.assertRaisesRegex(Fault, f"^InvalidError.*{message}", self.evaluate, *code)
+
+    def test_dates_long_decimals_and_enums_keep_their_order(self) -> None:
+        long = "12345678901234567890123456.78"
+        self.evaluate(f"debts.insert(Debt(1, Decimal('{long}'), date.max, 'high'))")
+        self.evaluate("debts.insert(Debt(1, Decimal('0.01'), date.min, 'low'))")
+        self.assertTrue(self.evaluate("[it.due for it in debts_by_due(1)] == [date.max, date.min]"))
+        priorities = self.evaluate("[it.priority for it in debts_by_priority(1)]")
+        self.assertEqual(priorities, ["low", "high"])
+        self.assertEqual(self.evaluate("str(owed(1).sum())"), "12345678901234567890123456.79")
+        insert = "debts.insert(Debt(1, Decimal(1), datetime.now(UTC), 'low'))"
+        self.assertRaisesRegex(Fault, "^InvalidError.*expected a date", self.evaluate, insert)
 
     def test_several_rows_and_some_fields_are_read(self) -> None:
         self.book(3)

@@ -83,9 +83,9 @@ fn second_tag_faults_unless_the_call_is_cross_shard() {
 #[test]
 fn cross_shard_call_has_the_write_limit_of_any_call() {
     let mut shard = Harness::new().cross_shard();
-    shard.invoke(Probes::rewrite, (1024,));
-    let fault = format!("{:?}", shard.try_invoke(Probes::rewrite, (1025,)));
-    assert!(fault.contains("wrote more than 1024"), "{fault}");
+    shard.invoke(Probes::rewrite, (16_384,));
+    let fault = format!("{:?}", shard.try_invoke(Probes::rewrite, (16_385,)));
+    assert!(fault.contains("wrote more than 16384"), "{fault}");
 }
 
 #[test]

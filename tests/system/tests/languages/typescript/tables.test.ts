@@ -64,6 +64,26 @@ test('decimals are exact', async () => {
   await assert.rejects(update('paidAt: 1800000000000'), /paid_at: expected/);
 });
 
+test('dates, long decimals and enums keep their order', async () => {
+  const shard = new Harness();
+  const found = await run(shard, ({ debts }) => {
+    const amount = '12345678901234567890123456.78';
+    debts.insert({ account: 1, amount, due: '9999-12-31', priority: 'high' });
+    debts.insert({ account: 1, amount: '0.01', due: '0001-01-01', priority: 'low' });
+    return [
+      Array.from(debts.byDue(1), (debt) => debt.due),
+      Array.from(debts.byPriority(1), (debt) => debt.priority),
+      debts.owed(1).sum(),
+    ];
+  });
+  const sum = '12345678901234567890123456.79';
+  assert.deepEqual(found, [['9999-12-31', '0001-01-01'], ['low', 'high'], sum]);
+  const invalid = run(shard, ({ debts }) =>
+    debts.insert({ account: 1, amount: '1', due: '2030-02-30', priority: 'low' }),
+  );
+  await assert.rejects(invalid, /due: expected a date/);
+});
+
 test('several rows and some fields are read', async () => {
   const found = await run(await booked(), ({ bookings }) => {
     const keys = [2n, 9n, 1n].map((id) => ['f', id] as const);
@@ -154,7 +174,7 @@ test('counts and sums follow updates and deletes', async () => {
   const rest = run(shard, ({ bookings }) => bookings.revenue('f', 'waiting').sum());
   assert.equal(await rest, 120n);
   const range = run(shard, ({ bookings }) => bookings.revenue('f').range({ gt: 'held' }).sum());
-  await assert.rejects(range, /an enum has no ranges/);
+  assert.equal(await range, 120n);
 });
 
 test('cursor resumes in a later call, and the last page has none', async () => {

@@ -1,9 +1,10 @@
 // The tables that tables.test.ts uses. guide.ts holds the code of docs/guides/tables-typescript.md.
-import { type RowOf, t, table } from './aspen-guest/index.ts';
+import { type RowOf, TableError, t, table } from './aspen-guest/index.ts';
 import { bookings } from './guide.ts';
 
-export { t, table };
+export { TableError, t, table };
 export * from './guide.ts';
+export * from './tasks.ts';
 
 /** The table of guest-sdk/table-vectors.json. */
 export const samples = table('sample', {
@@ -36,6 +37,17 @@ export const samples = table('sample', {
     deltas: { sum: 'delta', by: ['flag'] },
     by_price: { index: ['price', 'paidAt', 'token'] },
     prices: { sum: 'price' },
+  },
+});
+
+export const debts = table('debt', {
+  fields: { account: t.u8, amount: t.decimal(28, 2), due: t.date, priority: t.enum('low', 'high') },
+  tag: 'account',
+  key: ['amount'],
+  indexes: {
+    byDue: { index: ['due'], descending: ['due'] },
+    byPriority: { index: ['priority'] },
+    owed: { sum: 'amount' },
   },
 });
 
