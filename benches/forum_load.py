@@ -1,6 +1,7 @@
 """forum_load.py TICKET SECONDS ALIAS FUNCTION CALLS_AS_JSON
 
-Runs one query at a time, with each list of arguments in turn. Prints their number and duration.
+Runs one query at a time, with each list of arguments in turn. Prints their number, their duration
+and the last result as JSON.
 """
 
 import itertools
@@ -14,8 +15,8 @@ ticket, seconds, alias, function, calls = sys.argv[1:]
 with aspen.connect(ticket) as client:
     started = time.monotonic()
     for count, arguments in enumerate(itertools.cycle(json.loads(calls)), 1):
-        client.query(alias, function, *arguments)
+        value = client.query(alias, function, *arguments)
         took = time.monotonic() - started
         if took >= float(seconds):
             break
-print(json.dumps([count, took]))
+print(json.dumps(dict(count=count, seconds=took, last=value), default=str))

@@ -43,21 +43,27 @@ class Aspen(stores.Aspen):
         self.packages = files / "packages"
 
     def rows(self, guest, function, arguments):
-        value = self.cli("query", guest, function, 1, *arguments.values())["value"]
+        value = self.query(0, guest, function, [[1, *arguments.values()]])["last"]
         if function == "feed":
-            return [[str(post[name]) for name in ("board", "thread", "id", "author")] for post in value]
+            names = ("board", "thread", "id", "author")
+            return [[str(post[name]) for name in names] for post in value]
         rows = []
         for thread in value["threads"]:
-            has_voted = "t" if thread["has-voted"] else "f"
+            has_voted = "t" if thread["has_voted"] else "f"
             row = (thread["board"], thread["id"], thread["author"], thread["votes"], has_voted)
             rows.append([*map(str, row), str(value["total"])])
         return rows
 
     def repeat(self, seconds, guest, function, calls):
         """Returns the number of requests, and the seconds that they took."""
+        result = self.query(seconds, guest, function, calls)
+        return result["count"], result["seconds"]
+
+    def query(self, seconds, guest, function, calls):
         words = (self.address(), seconds, guest, function, json.dumps(calls))
         environment = os.environ | dict(PYTHONPATH=self.packages)
-        return json.loads(run(sys.executable, ROOT / "benches/forum_load.py", *words, env=environment))
+        script = ROOT / "benches/forum_load.py"
+        return json.loads(run(sys.executable, script, *words, env=environment))
 
 
 class Postgres(stores.Postgres):
@@ -74,7 +80,8 @@ class Postgres(stores.Postgres):
         for name, value in (dict(reader=1) | arguments).items():
             statement = statement.replace(f":{name}", str(value))
         columns = (0, 1, 2, 3) if function == "feed" else (0, 1, 5, 6, 7, 8)
-        return [[line.split("|")[at] for at in columns] for line in self.sql(statement).splitlines()]
+        lines = self.sql(statement).splitlines()
+        return [[line.split("|")[at] for at in columns] for line in lines]
 
     def repeat(self, seconds, function, arguments):
         statement = (EXAMPLE / f"postgres/{function}.sql").read_text()

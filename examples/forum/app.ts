@@ -74,9 +74,10 @@ export const labeledThreads = query({
 
 export const labels = query({
   description: 'Returns each label with the number of its threads.',
-  returns: t.list(t.tuple(t.string, t.u32)),
+  returns: t.list(t.record({ label: t.string, count: t.u32 }).named('label-count')),
   crossShard: true,
-  handler: () => threads.perLabel().groups().map(({ key, count }) => [key.labels, count]),
+  handler: () =>
+    threads.perLabel().groups().map(({ key, count }) => ({ label: key.labels, count })),
 });
 
 export const readThread = query({

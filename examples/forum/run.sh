@@ -33,7 +33,8 @@ lists 'false false true' has-voted newest-threads 2 0
 lists '0 2' votes newest-threads 2 1
 lists 'Traits Oolong Lifetimes' title labeled-threads 2 '["help", "new"]'
 expect '' edit-thread tea 1 none 'some(["green"])'
-expect '[("green", 1), ("help", 2), ("new", 1)]' labels
+lists 'green help new' label labels
+lists '1 2 1' count labels
 lists 'first fourth' body read-thread rust 1 none
 
 expect '' subscribe 3 1

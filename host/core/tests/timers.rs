@@ -244,9 +244,9 @@ fn restored_timer_waits_for_the_last_part_and_for_unpause() {
 #[test]
 fn release_deletes_no_more_than_the_change_log_keeps() {
     let mut shard = Shard::new();
-    for number in 0..500 {
+    for number in 1..TXN_OPS_MAX {
         let mut timer = new(call(&number.to_string(), "append"));
-        timer.call.args = vec![0; 4_000].into();
+        timer.call.args = vec![0; TIMER_ARGS_BYTES_MAX].into();
         shard.entry(None, Command::SetTimer(timer));
     }
     for more in [true, false] {

@@ -43,9 +43,10 @@ pub(crate) fn offered(interface: &str) -> Option<&'static [&'static str]> {
         ],
         TABLES => &[concat!(
             "execute: func(table: string, operation: ",
-            "enum { get, insert, update, upsert, delete, scan, total, next-id, get-many }",
-            ", input: list<u8>) -> result<list<u8>, ",
-            "variant { invalid(string), duplicate(string), not-found(string) }>"
+            "enum { get, insert, update, upsert, delete, scan, total, next-id, get-many, ",
+            "count, groups, delete-many, patch }, input: list<u8>) -> result<list<u8>, ",
+            "variant { invalid(string), duplicate(record { message: string, ",
+            "index: option<string>, fields: list<string> }), not-found(string) }>"
         )],
         CONTEXT => &[
             "revision: func() -> u64",
