@@ -1,5 +1,5 @@
 """A typed client for `shop`, generated from the component
-`sha256:b13425b1255f9f0788aaf9ccf84355336df49c4b080ecfe231e250ee8ce6fdb2`.
+`sha256:239a33462c0d36c3b749c8e1a06edf8624a4dd07ec07b109e7662a8d42b3c80a`.
 
 Do not edit. Regenerate with `aspen function client-gen --lang python`.
 """
@@ -180,15 +180,16 @@ class HoldTable:
 
     def scan(
         self,
-        item: str | aspen.Omitted = ...,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         cart: aspen.Condition[str] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[HoldRow]:
         """Selects rows by (item, cart)."""
-        return self._table.scan(item, cart, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(item, cart, limit=limit, skip=skip, reverse=reverse, at=at)
 
     def watch(
         self,
@@ -199,6 +200,27 @@ class HoldTable:
     ) -> aspen.RowWatch[HoldRow]:
         """Watches the rows that `scan` would select."""
         return self._table.watch(item, cart, start=start)
+
+    def count(
+        self,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        cart: aspen.Condition[str] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(item, cart, limit=limit, at=at)
+
+    def exists(
+        self,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        cart: aspen.Condition[str] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(item, cart, at=at)
 
 
 class AsyncHoldTable:
@@ -213,15 +235,16 @@ class AsyncHoldTable:
 
     def scan(
         self,
-        item: str | aspen.Omitted = ...,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         cart: aspen.Condition[str] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[HoldRow]:
         """Selects rows by (item, cart)."""
-        return self._table.scan(item, cart, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(item, cart, limit=limit, skip=skip, reverse=reverse, at=at)
 
     async def watch(
         self,
@@ -232,6 +255,27 @@ class AsyncHoldTable:
     ) -> aspen.AsyncRowWatch[HoldRow]:
         """Watches the rows that `scan` would select."""
         return await self._table.watch(item, cart, start=start)
+
+    async def count(
+        self,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        cart: aspen.Condition[str] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(item, cart, limit=limit, at=at)
+
+    async def exists(
+        self,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        cart: aspen.Condition[str] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(item, cart, at=at)
 
 
 ListingRow = aspen.TypedDict("ListingRow", {"catalog": str, "item": str})
@@ -254,15 +298,16 @@ class ListingTable:
 
     def scan(
         self,
-        catalog: str | aspen.Omitted = ...,
+        catalog: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         item: aspen.Condition[str] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[ListingRow]:
         """Selects rows by (catalog, item)."""
-        return self._table.scan(catalog, item, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(catalog, item, limit=limit, skip=skip, reverse=reverse, at=at)
 
     def watch(
         self,
@@ -273,6 +318,27 @@ class ListingTable:
     ) -> aspen.RowWatch[ListingRow]:
         """Watches the rows that `scan` would select."""
         return self._table.watch(catalog, item, start=start)
+
+    def count(
+        self,
+        catalog: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        item: aspen.Condition[str] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(catalog, item, limit=limit, at=at)
+
+    def exists(
+        self,
+        catalog: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        item: aspen.Condition[str] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(catalog, item, at=at)
 
 
 class AsyncListingTable:
@@ -287,15 +353,16 @@ class AsyncListingTable:
 
     def scan(
         self,
-        catalog: str | aspen.Omitted = ...,
+        catalog: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         item: aspen.Condition[str] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[ListingRow]:
         """Selects rows by (catalog, item)."""
-        return self._table.scan(catalog, item, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(catalog, item, limit=limit, skip=skip, reverse=reverse, at=at)
 
     async def watch(
         self,
@@ -306,6 +373,27 @@ class AsyncListingTable:
     ) -> aspen.AsyncRowWatch[ListingRow]:
         """Watches the rows that `scan` would select."""
         return await self._table.watch(catalog, item, start=start)
+
+    async def count(
+        self,
+        catalog: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        item: aspen.Condition[str] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(catalog, item, limit=limit, at=at)
+
+    async def exists(
+        self,
+        catalog: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        item: aspen.Condition[str] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(catalog, item, at=at)
 
 
 ProductRow = aspen.TypedDict("ProductRow", {
@@ -335,14 +423,15 @@ class ProductTable:
 
     def scan(
         self,
-        item: str | aspen.Omitted = ...,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[ProductRow]:
         """Selects rows by (item)."""
-        return self._table.scan(item, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(item, limit=limit, skip=skip, reverse=reverse, at=at)
 
     def watch(
         self,
@@ -352,6 +441,25 @@ class ProductTable:
     ) -> aspen.RowWatch[ProductRow]:
         """Watches the rows that `scan` would select."""
         return self._table.watch(item, start=start)
+
+    def count(
+        self,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(item, limit=limit, at=at)
+
+    def exists(
+        self,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(item, at=at)
 
 
 class AsyncProductTable:
@@ -366,14 +474,15 @@ class AsyncProductTable:
 
     def scan(
         self,
-        item: str | aspen.Omitted = ...,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[ProductRow]:
         """Selects rows by (item)."""
-        return self._table.scan(item, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(item, limit=limit, skip=skip, reverse=reverse, at=at)
 
     async def watch(
         self,
@@ -383,6 +492,25 @@ class AsyncProductTable:
     ) -> aspen.AsyncRowWatch[ProductRow]:
         """Watches the rows that `scan` would select."""
         return await self._table.watch(item, start=start)
+
+    async def count(
+        self,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(item, limit=limit, at=at)
+
+    async def exists(
+        self,
+        item: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(item, at=at)
 
 
 ReceiptRow = aspen.TypedDict("ReceiptRow", {"cart": str, "number": int, "cents": int})
@@ -406,15 +534,16 @@ class ReceiptTable:
 
     def scan(
         self,
-        cart: str | aspen.Omitted = ...,
+        cart: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         number: aspen.Condition[int] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[ReceiptRow]:
         """Selects rows by (cart, number)."""
-        return self._table.scan(cart, number, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(cart, number, limit=limit, skip=skip, reverse=reverse, at=at)
 
     def watch(
         self,
@@ -425,6 +554,27 @@ class ReceiptTable:
     ) -> aspen.RowWatch[ReceiptRow]:
         """Watches the rows that `scan` would select."""
         return self._table.watch(cart, number, start=start)
+
+    def count(
+        self,
+        cart: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        number: aspen.Condition[int] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(cart, number, limit=limit, at=at)
+
+    def exists(
+        self,
+        cart: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        number: aspen.Condition[int] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(cart, number, at=at)
 
 
 class AsyncReceiptTable:
@@ -439,15 +589,16 @@ class AsyncReceiptTable:
 
     def scan(
         self,
-        cart: str | aspen.Omitted = ...,
+        cart: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         number: aspen.Condition[int] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[ReceiptRow]:
         """Selects rows by (cart, number)."""
-        return self._table.scan(cart, number, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(cart, number, limit=limit, skip=skip, reverse=reverse, at=at)
 
     async def watch(
         self,
@@ -458,3 +609,24 @@ class AsyncReceiptTable:
     ) -> aspen.AsyncRowWatch[ReceiptRow]:
         """Watches the rows that `scan` would select."""
         return await self._table.watch(cart, number, start=start)
+
+    async def count(
+        self,
+        cart: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        number: aspen.Condition[int] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(cart, number, limit=limit, at=at)
+
+    async def exists(
+        self,
+        cart: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        number: aspen.Condition[int] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(cart, number, at=at)

@@ -337,6 +337,7 @@ class Index(Generic[Row]):
     """
 
     def __init__(self, table: Table[Row], name: str) -> None:
+        """Called by `Table` for each declared index."""
         self._table = table
         self._name = name
 
@@ -350,6 +351,7 @@ class Aggregate:
     def __init__(
         self, table: Table[Any], name: str, loads: list[Callable[[Any], Any]], sum_type: type | None
     ) -> None:
+        """Called by `Table` for each declared count or sum."""
         self._table = table
         self._name = name
         self._loads = loads

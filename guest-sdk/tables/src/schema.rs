@@ -428,7 +428,8 @@ mod tests {
     #[test]
     fn table_wide_index_is_neither_global_nor_unique() {
         parse(json!({"kind": "index", "fields": ["day"], "table_wide": true})).unwrap();
-        let global = json!({"kind": "index", "fields": ["day"], "table_wide": true, "global": true});
+        let global =
+            json!({"kind": "index", "fields": ["day"], "table_wide": true, "global": true});
         assert_invalid(global, "either global or table-wide");
         let unique = json!({"kind": "unique", "fields": ["day"], "table_wide": true});
         assert_invalid(unique, "need a global index");

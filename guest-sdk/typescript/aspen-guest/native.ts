@@ -48,8 +48,16 @@ interface Native {
     args: Uint8Array,
   ): void;
   cancelTimer(name: Uint8Array): void;
-  /** Decodes the output as `output`. Throws `{ rejected, message }` for a `table-error`. */
-  execute(table: string, operation: number, input: Uint8Array, output: Layout | undefined): any;
+  /**
+   * Decodes the output as `output`. Throws `{ rejected, message }` for a `table-error`, and null if
+   * the input is an array that `encodeItem` would decline.
+   */
+  execute(
+    table: string,
+    operation: number,
+    input: Uint8Array | unknown[],
+    output: Layout | undefined,
+  ): any;
   revision(): bigint;
   timeMs(): number;
   seed(): bigint;

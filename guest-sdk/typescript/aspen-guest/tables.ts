@@ -21,6 +21,7 @@ const [COUNT, GROUPS, DELETE_MANY, PATCH] = [9, 10, 11, 12];
 const BOOLEAN = native.compile(typeOf('bool'));
 const NUMBER = native.compile(typeOf('u32'));
 const ID = native.compile(typeOf('u64'));
+const COUNT_ONLY = native.compile(typeOf('tuple', typeOf('u32')));
 const COUNT_AND_SUM = native.compile(typeOf('tuple', typeOf('decimal'), typeOf('decimal')));
 const TABLE_NAME = native.compile(typeOf('tuple', typeOf('string')));
 
@@ -30,6 +31,9 @@ const PAGE_MAX = 256;
 
 /** The most keys or rows that the host reads in one operation. */
 const KEYS_MAX = 1000;
+
+/** The number of a table's fields whose projections are compiled at build time. */
+const PREPARED_FIELDS_MAX = 32;
 
 const declared = new Map<string, Source>();
 
@@ -403,7 +407,7 @@ export class Groups<Field = never, Sum = bigint, Key = unknown> {
 
   /** Returns the number of rows in the selected groups. */
   count(): number {
-    return Number(this.#execute(TOTAL, COUNT_AND_SUM)[0]);
+    return this.#execute(TOTAL, COUNT_ONLY)[0];
   }
 
   /** Returns the exact sum over the selected groups. Throws if the index is a count. */
@@ -567,7 +571,9 @@ class Source {
     this.#migrate = migrate;
     this.#known = Object.keys({ ...fields, ...previous });
     this.rowLayout = native.compile(optionOf(this.#rowType()));
+    // A call would spend more on compiling a layout than on reading 20 rows.
     this.layouts();
+    for (const at of this.codec.names.slice(0, PREPARED_FIELDS_MAX).keys()) this.layouts([at]);
   }
 
   /** Returns the layouts for the fields at `positions`, or else for all fields. */
@@ -691,6 +697,12 @@ class Source {
   }
 
   execute(operation: number, input: unknown[], output: Layout): any {
+    try {
+      return native.execute(this.name, operation, input, output);
+    } catch (error) {
+      // The engine leaves unusual and invalid values to the SDK's encoder.
+      if (error !== null) throw this.#tableError(error);
+    }
     try {
       return native.execute(this.name, operation, encodeItem(input), output);
     } catch (error) {

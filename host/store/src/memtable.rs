@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use aspen_core::ids::{ComponentHash, Name, Revision};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::sync::Mutex;
-use aspen_core::view::{Alias, Record};
+use aspen_core::view::{Alias, HostError, Record};
 use bytes::Bytes;
 use indexmap::map::{Entry, IndexMap};
 
@@ -39,6 +39,10 @@ pub use record_cache::RecordCache;
 /// Number of keys in one sorted run of a memtable. Sorting a run blocks apply or a scan for tens of
 /// milliseconds, and a scan merges all runs: at most 20 in the largest memtable.
 const MEMTABLE_RUN_KEYS: usize = 131_072;
+
+/// Maximum number of flushed aliases that stay in memory. It is higher than the number of aliases
+/// expected to be in use at one time.
+const ALIAS_CACHE_MAX: usize = 1024;
 
 /// The writes from a run of consecutive entries.
 #[derive(Debug, Default)]
@@ -188,6 +192,9 @@ type Write<'a> = (&'a Key, &'a Option<Record>);
 #[derive(Clone, Debug, Default)]
 pub struct Memtables {
     oldest_first: Vec<Arc<Memtable>>,
+    /// Aliases that were read from the file below these memtables. A flush changes only the aliases
+    /// that a memtable has, so these are valid until memtables are dropped.
+    flushed_aliases: Arc<Mutex<BTreeMap<Name, Arc<Alias>>>>,
 }
 
 impl Memtables {
@@ -216,6 +223,25 @@ impl Memtables {
     /// Drops the oldest `count` memtables.
     pub fn drop_oldest(&mut self, count: usize) {
         self.oldest_first.drain(..count);
+        self.flushed_aliases = Arc::default();
+    }
+
+    /// Returns an alias that no memtable has. Calls `read` on the file unless it is cached.
+    pub fn flushed_alias(
+        &self,
+        name: &Name,
+        read: impl FnOnce() -> Result<Option<Arc<Alias>>, HostError>,
+    ) -> Result<Option<Arc<Alias>>, HostError> {
+        if let Some(alias) = self.flushed_aliases.lock().get(name) {
+            return Ok(Some(alias.clone()));
+        }
+        let Some(alias) = read()? else { return Ok(None) };
+        let mut cached = self.flushed_aliases.lock();
+        if cached.len() >= ALIAS_CACHE_MAX {
+            cached.clear();
+        }
+        cached.insert(name.clone(), alias.clone());
+        Ok(Some(alias))
     }
 
     /// Returns the number of memtables.

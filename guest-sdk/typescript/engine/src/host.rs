@@ -3,9 +3,10 @@
 use rquickjs::{Error, Exception, Function, Result};
 
 use self::aspen::function::{context, store, tables, timers};
-use crate::rows;
+use crate::native::ENCODED_BYTES_MIN;
 use crate::state::{compiled, is_building};
 use crate::values::{self, Ctx, Object, Value, add_functions};
+use crate::{cbor, rows};
 
 wit_bindgen::generate!({ world: "imports", path: "../../../wit" });
 
@@ -87,7 +88,8 @@ pub fn bytes_of(value: &Value) -> Result<Vec<u8>> {
 }
 
 /// Decodes the output as the type with this number, if there is one. Throws `{ rejected, message }`
-/// for a `table-error`, with `index` and `fields` for a duplicate.
+/// for a `table-error`, with `index` and `fields` for a duplicate. The input is CBOR, or an array to
+/// encode. Throws null if the encoder declines that array.
 fn execute(
     ctx: &Ctx,
     table: &Value,
@@ -96,7 +98,17 @@ fn execute(
     output: Option<usize>,
 ) -> Result<Option<Value>> {
     let table = values::as_text(table).ok_or_else(|| Error::new_from_js("value", "table name"))?;
-    let error = match tables::execute(table.as_str(), operation, &bytes_of(input)?) {
+    let mut encoded = vec![];
+    if input.is_array() {
+        encoded.reserve(ENCODED_BYTES_MIN);
+        if cbor::encode(input, &mut encoded).is_none() {
+            ctx.catch();
+            return Err(ctx.throw(Value::new_null(ctx.clone())));
+        }
+    } else {
+        encoded = bytes_of(input)?;
+    }
+    let error = match tables::execute(table.as_str(), operation, &encoded) {
         Ok(bytes) => {
             return output.map(|ty| rows::decode(ctx, compiled(ty), &mut &*bytes)).transpose();
         }

@@ -13,7 +13,7 @@ use crate::{abi, cbor, host, rows};
 const RECORD_PREFIX: [u8; 3] = [0xd9, 0xd9, 0xf7];
 
 /// The size of the buffer in which an encoding starts.
-const ENCODED_BYTES_MIN: usize = 256;
+pub const ENCODED_BYTES_MIN: usize = 256;
 
 /// Returns the value of `globalThis.aspenNative`.
 pub fn functions(ctx: &Ctx) -> Result<Object> {

@@ -1,6 +1,6 @@
 /**
  * Types for `client.component('tables')`, generated from the component
- * `sha256:782c98567e139c06745d3d01d4b05526d9b5e3e9b98b0cb19024125a5369efa6`.
+ * `sha256:59dd3a3d5ddb75b0ec06b36d778f6c40434b5fab09becd7a6ce6f6ab0d4ebb5e`.
  *
  * Do not edit. Regenerate with `aspen function client-gen --lang typescript`.
  */
@@ -16,8 +16,8 @@ export type Tables = {
 export type ClassAt =
   | '2nd'
   | 'Self'
-  | 'it\'s "x"'
-  | 'self';
+  | 'self'
+  | 'it\'s "x"';
 
 export type ClassUnitPrice = {
   '__proto__': (bigint | undefined)[];
@@ -66,7 +66,7 @@ export function classTable(client: import('aspen').Client): ClassTable {
   const schema =
     '{"name":"class","version":1,"fields":[{"name":"self","type":"s64"},' +
     '{"name":"from","type":"u32"},{"name":"unregistered","type":"u8","default":9},' +
-    '{"name":"at","type":{"enum":["2nd","Self","it\'s \\"x\\"","self"]}},' +
+    '{"name":"at","type":{"enum":["2nd","Self","self","it\'s \\"x\\""]}},' +
     '{"name":"unitPrice","type":"u8"},{"name":"unit_price",' +
     '"type":{"option":{"record":{"__proto__":{"list":{"option":"u64"}}}}}}],' +
     '"key":["self","from"],"indexes":[]}';
@@ -122,7 +122,7 @@ export type SampleTable = import('aspen').Table<
   [group: string, id: bigint],
   {
     by_ratio: [group: string, status: SampleStatus, ratio: number];
-    by_note: [note: string | undefined];
+    by_note: { allTags: [note: string | undefined] };
     by_price: [group: string, price: string, paid_at: bigint, token: string];
   },
   {

@@ -1,5 +1,5 @@
 """A typed client for `tables`, generated from the component
-`sha256:782c98567e139c06745d3d01d4b05526d9b5e3e9b98b0cb19024125a5369efa6`.
+`sha256:59dd3a3d5ddb75b0ec06b36d778f6c40434b5fab09becd7a6ce6f6ab0d4ebb5e`.
 
 Do not edit. Regenerate with `aspen function client-gen --lang python`.
 """
@@ -34,7 +34,7 @@ class AsyncTables(aspen.AsyncComponent):
         await self._run("run", (row,), key, cross_shard, query)
 
 
-ClassAt = typing.Literal["2nd", "Self", "it's \"x\"", "self"]
+ClassAt = typing.Literal["2nd", "Self", "self", "it's \"x\""]
 
 
 ClassUnitPrice = aspen.TypedDict("ClassUnitPrice", {"__proto__": list[typing.Optional[int]]})
@@ -64,7 +64,7 @@ ClassRow_ = aspen.TypedDict("ClassRow_", {
 _SCHEMA_class = (
     '{"name":"class","version":1,"fields":[{"name":"self","type":"s64"},'
     '{"name":"from","type":"u32"},{"name":"unregistered","type":"u8","default":9},'
-    '{"name":"at","type":{"enum":["2nd","Self","it\'s \\"x\\"","self"]}},'
+    '{"name":"at","type":{"enum":["2nd","Self","self","it\'s \\"x\\""]}},'
     '{"name":"unitPrice","type":"u8"},{"name":"unit_price",'
     '"type":{"option":{"record":{"__proto__":{"list":{"option":"u64"}}}}}}],'
     '"key":["self","from"],"indexes":[]}'
@@ -83,15 +83,16 @@ class ClassTable:
 
     def scan(
         self,
-        self_: int | aspen.Omitted = ...,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
         from_: aspen.Condition[int] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[ClassRow_]:
         """Selects rows by (self, from)."""
-        return self._table.scan(self_, from_, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(self_, from_, limit=limit, skip=skip, reverse=reverse, at=at)
 
     def watch(
         self,
@@ -103,27 +104,88 @@ class ClassTable:
         """Watches the rows that `scan` would select."""
         return self._table.watch(self_, from_, start=start)
 
+    def count(
+        self,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        from_: aspen.Condition[int] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(self_, from_, limit=limit, at=at)
+
+    def exists(
+        self,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        from_: aspen.Condition[int] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(self_, from_, at=at)
+
     def get_(
         self,
-        self_: int | aspen.Omitted = ...,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
         at_: aspen.Condition[ClassAt] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[ClassRow_]:
         """Selects rows by (self, at)."""
-        return self._table.scan(self_, at_, index="get", limit=limit, reverse=reverse, at=at)
+        return self._table.scan(
+            self_,
+            at_,
+            index="get",
+            limit=limit,
+            skip=skip,
+            reverse=reverse,
+            at=at,
+        )
+
+    def get__count(
+        self,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        at_: aspen.Condition[ClassAt] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(self_, at_, index="get", limit=limit, at=at)
+
+    def get__exists(
+        self,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        at_: aspen.Condition[ClassAt] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(self_, at_, index="get", at=at)
 
     def aspen_(
         self,
-        self_: int | aspen.Omitted = ...,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
         unit_price: aspen.Condition[int] = ...,
         *,
         at: aspen.ReadAt = None,
     ) -> aspen.Total:
         """Selects a total by (self, unitPrice)."""
         return self._table.total(self_, unit_price, index="aspen", at=at)
+
+    def aspen__groups(
+        self,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        unit_price: aspen.Condition[int] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> typing.Sequence[aspen.Group]:
+        """Returns the selected groups, in order."""
+        return self._table.groups(self_, unit_price, index="aspen", at=at)
 
 
 class AsyncClassTable:
@@ -138,15 +200,16 @@ class AsyncClassTable:
 
     def scan(
         self,
-        self_: int | aspen.Omitted = ...,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
         from_: aspen.Condition[int] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[ClassRow_]:
         """Selects rows by (self, from)."""
-        return self._table.scan(self_, from_, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(self_, from_, limit=limit, skip=skip, reverse=reverse, at=at)
 
     async def watch(
         self,
@@ -158,27 +221,88 @@ class AsyncClassTable:
         """Watches the rows that `scan` would select."""
         return await self._table.watch(self_, from_, start=start)
 
+    async def count(
+        self,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        from_: aspen.Condition[int] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(self_, from_, limit=limit, at=at)
+
+    async def exists(
+        self,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        from_: aspen.Condition[int] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(self_, from_, at=at)
+
     def get_(
         self,
-        self_: int | aspen.Omitted = ...,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
         at_: aspen.Condition[ClassAt] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[ClassRow_]:
         """Selects rows by (self, at)."""
-        return self._table.scan(self_, at_, index="get", limit=limit, reverse=reverse, at=at)
+        return self._table.scan(
+            self_,
+            at_,
+            index="get",
+            limit=limit,
+            skip=skip,
+            reverse=reverse,
+            at=at,
+        )
+
+    async def get__count(
+        self,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        at_: aspen.Condition[ClassAt] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(self_, at_, index="get", limit=limit, at=at)
+
+    async def get__exists(
+        self,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        at_: aspen.Condition[ClassAt] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(self_, at_, index="get", at=at)
 
     async def aspen_(
         self,
-        self_: int | aspen.Omitted = ...,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
         unit_price: aspen.Condition[int] = ...,
         *,
         at: aspen.ReadAt = None,
     ) -> aspen.Total:
         """Selects a total by (self, unitPrice)."""
         return await self._table.total(self_, unit_price, index="aspen", at=at)
+
+    async def aspen__groups(
+        self,
+        self_: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        unit_price: aspen.Condition[int] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> typing.Sequence[aspen.Group]:
+        """Returns the selected groups, in order."""
+        return await self._table.groups(self_, unit_price, index="aspen", at=at)
 
 
 MovingRow = aspen.TypedDict("MovingRow", {"id": int, "price": int})
@@ -201,14 +325,15 @@ class MovingTable:
 
     def scan(
         self,
-        id: int | aspen.Omitted = ...,
+        id: int | aspen.AnyOf[int] | aspen.Omitted = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[MovingRow]:
         """Selects rows by (id)."""
-        return self._table.scan(id, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(id, limit=limit, skip=skip, reverse=reverse, at=at)
 
     def watch(
         self,
@@ -219,9 +344,42 @@ class MovingTable:
         """Watches the rows that `scan` would select."""
         return self._table.watch(id, start=start)
 
-    def prices(self, id: int | aspen.Omitted = ..., *, at: aspen.ReadAt = None) -> aspen.Total:
+    def count(
+        self,
+        id: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(id, limit=limit, at=at)
+
+    def exists(
+        self,
+        id: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(id, at=at)
+
+    def prices(
+        self,
+        id: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> aspen.Total:
         """Selects a total by (id)."""
         return self._table.total(id, index="prices", at=at)
+
+    def prices_groups(
+        self,
+        id: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> typing.Sequence[aspen.Group]:
+        """Returns the selected groups, in order."""
+        return self._table.groups(id, index="prices", at=at)
 
 
 class AsyncMovingTable:
@@ -236,14 +394,15 @@ class AsyncMovingTable:
 
     def scan(
         self,
-        id: int | aspen.Omitted = ...,
+        id: int | aspen.AnyOf[int] | aspen.Omitted = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[MovingRow]:
         """Selects rows by (id)."""
-        return self._table.scan(id, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(id, limit=limit, skip=skip, reverse=reverse, at=at)
 
     async def watch(
         self,
@@ -254,14 +413,42 @@ class AsyncMovingTable:
         """Watches the rows that `scan` would select."""
         return await self._table.watch(id, start=start)
 
+    async def count(
+        self,
+        id: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(id, limit=limit, at=at)
+
+    async def exists(
+        self,
+        id: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(id, at=at)
+
     async def prices(
         self,
-        id: int | aspen.Omitted = ...,
+        id: int | aspen.AnyOf[int] | aspen.Omitted = ...,
         *,
         at: aspen.ReadAt = None,
     ) -> aspen.Total:
         """Selects a total by (id)."""
         return await self._table.total(id, index="prices", at=at)
+
+    async def prices_groups(
+        self,
+        id: int | aspen.AnyOf[int] | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> typing.Sequence[aspen.Group]:
+        """Returns the selected groups, in order."""
+        return await self._table.groups(id, index="prices", at=at)
 
 
 SampleRow = aspen.TypedDict("SampleRow", {
@@ -315,15 +502,16 @@ class SampleTable:
 
     def scan(
         self,
-        group: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         id: aspen.Condition[int] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[SampleRow]:
         """Selects rows by (group, id)."""
-        return self._table.scan(group, id, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(group, id, limit=limit, skip=skip, reverse=reverse, at=at)
 
     def watch(
         self,
@@ -335,13 +523,35 @@ class SampleTable:
         """Watches the rows that `scan` would select."""
         return self._table.watch(group, id, start=start)
 
+    def count(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        id: aspen.Condition[int] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(group, id, limit=limit, at=at)
+
+    def exists(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        id: aspen.Condition[int] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(group, id, at=at)
+
     def by_ratio(
         self,
-        group: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         status: aspen.Condition[SampleStatus] = ...,
         ratio: aspen.Condition[float] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[SampleRow]:
@@ -352,24 +562,70 @@ class SampleTable:
             ratio,
             index="by_ratio",
             limit=limit,
+            skip=skip,
             reverse=reverse,
             at=at,
         )
 
-    def by_note(
+    def by_ratio_count(
         self,
-        note: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        status: aspen.Condition[SampleStatus] = ...,
+        ratio: aspen.Condition[float] = ...,
         *,
         limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(group, status, ratio, index="by_ratio", limit=limit, at=at)
+
+    def by_ratio_exists(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        status: aspen.Condition[SampleStatus] = ...,
+        ratio: aspen.Condition[float] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(group, status, ratio, index="by_ratio", at=at)
+
+    def by_note(
+        self,
+        note: aspen.Condition[str] = ...,
+        *,
+        limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[SampleRow]:
         """Selects rows by (note)."""
-        return self._table.scan(note, index="by_note", limit=limit, reverse=reverse, at=at)
+        return self._table.scan(
+            note,
+            index="by_note",
+            limit=limit,
+            skip=skip,
+            reverse=reverse,
+            at=at,
+        )
+
+    def by_note_count(
+        self,
+        note: aspen.Condition[str] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(note, index="by_note", limit=limit, at=at)
+
+    def by_note_exists(self, note: aspen.Condition[str] = ..., *, at: aspen.ReadAt = None) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(note, index="by_note", at=at)
 
     def deltas(
         self,
-        group: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         flag: aspen.Condition[bool] = ...,
         *,
         at: aspen.ReadAt = None,
@@ -377,14 +633,25 @@ class SampleTable:
         """Selects a total by (group, flag)."""
         return self._table.total(group, flag, index="deltas", at=at)
 
+    def deltas_groups(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        flag: aspen.Condition[bool] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> typing.Sequence[aspen.Group]:
+        """Returns the selected groups, in order."""
+        return self._table.groups(group, flag, index="deltas", at=at)
+
     def by_price(
         self,
-        group: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         price: aspen.Condition[aspen.types.Decimal] = ...,
         paid_at: aspen.Condition[aspen.types.datetime] = ...,
         token: aspen.Condition[aspen.types.UUID] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.Iterator[SampleRow]:
@@ -396,13 +663,53 @@ class SampleTable:
             token,
             index="by_price",
             limit=limit,
+            skip=skip,
             reverse=reverse,
             at=at,
         )
 
-    def prices(self, group: str | aspen.Omitted = ..., *, at: aspen.ReadAt = None) -> aspen.Total:
+    def by_price_count(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        price: aspen.Condition[aspen.types.Decimal] = ...,
+        paid_at: aspen.Condition[aspen.types.datetime] = ...,
+        token: aspen.Condition[aspen.types.UUID] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return self._table.count(group, price, paid_at, token, index="by_price", limit=limit, at=at)
+
+    def by_price_exists(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        price: aspen.Condition[aspen.types.Decimal] = ...,
+        paid_at: aspen.Condition[aspen.types.datetime] = ...,
+        token: aspen.Condition[aspen.types.UUID] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return self._table.exists(group, price, paid_at, token, index="by_price", at=at)
+
+    def prices(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> aspen.Total:
         """Selects a total by (group)."""
         return self._table.total(group, index="prices", at=at)
+
+    def prices_groups(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> typing.Sequence[aspen.Group]:
+        """Returns the selected groups, in order."""
+        return self._table.groups(group, index="prices", at=at)
 
 
 class AsyncSampleTable:
@@ -417,15 +724,16 @@ class AsyncSampleTable:
 
     def scan(
         self,
-        group: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         id: aspen.Condition[int] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[SampleRow]:
         """Selects rows by (group, id)."""
-        return self._table.scan(group, id, limit=limit, reverse=reverse, at=at)
+        return self._table.scan(group, id, limit=limit, skip=skip, reverse=reverse, at=at)
 
     async def watch(
         self,
@@ -437,13 +745,35 @@ class AsyncSampleTable:
         """Watches the rows that `scan` would select."""
         return await self._table.watch(group, id, start=start)
 
+    async def count(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        id: aspen.Condition[int] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(group, id, limit=limit, at=at)
+
+    async def exists(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        id: aspen.Condition[int] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(group, id, at=at)
+
     def by_ratio(
         self,
-        group: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         status: aspen.Condition[SampleStatus] = ...,
         ratio: aspen.Condition[float] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[SampleRow]:
@@ -454,24 +784,75 @@ class AsyncSampleTable:
             ratio,
             index="by_ratio",
             limit=limit,
+            skip=skip,
             reverse=reverse,
             at=at,
         )
 
-    def by_note(
+    async def by_ratio_count(
         self,
-        note: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        status: aspen.Condition[SampleStatus] = ...,
+        ratio: aspen.Condition[float] = ...,
         *,
         limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(group, status, ratio, index="by_ratio", limit=limit, at=at)
+
+    async def by_ratio_exists(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        status: aspen.Condition[SampleStatus] = ...,
+        ratio: aspen.Condition[float] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(group, status, ratio, index="by_ratio", at=at)
+
+    def by_note(
+        self,
+        note: aspen.Condition[str] = ...,
+        *,
+        limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[SampleRow]:
         """Selects rows by (note)."""
-        return self._table.scan(note, index="by_note", limit=limit, reverse=reverse, at=at)
+        return self._table.scan(
+            note,
+            index="by_note",
+            limit=limit,
+            skip=skip,
+            reverse=reverse,
+            at=at,
+        )
+
+    async def by_note_count(
+        self,
+        note: aspen.Condition[str] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(note, index="by_note", limit=limit, at=at)
+
+    async def by_note_exists(
+        self,
+        note: aspen.Condition[str] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(note, index="by_note", at=at)
 
     async def deltas(
         self,
-        group: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         flag: aspen.Condition[bool] = ...,
         *,
         at: aspen.ReadAt = None,
@@ -479,14 +860,25 @@ class AsyncSampleTable:
         """Selects a total by (group, flag)."""
         return await self._table.total(group, flag, index="deltas", at=at)
 
+    async def deltas_groups(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        flag: aspen.Condition[bool] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> typing.Sequence[aspen.Group]:
+        """Returns the selected groups, in order."""
+        return await self._table.groups(group, flag, index="deltas", at=at)
+
     def by_price(
         self,
-        group: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         price: aspen.Condition[aspen.types.Decimal] = ...,
         paid_at: aspen.Condition[aspen.types.datetime] = ...,
         token: aspen.Condition[aspen.types.UUID] = ...,
         *,
         limit: int | None = None,
+        skip: int = 0,
         reverse: bool = False,
         at: aspen.ReadAt = None,
     ) -> typing.AsyncIterator[SampleRow]:
@@ -498,15 +890,58 @@ class AsyncSampleTable:
             token,
             index="by_price",
             limit=limit,
+            skip=skip,
             reverse=reverse,
             at=at,
         )
 
+    async def by_price_count(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        price: aspen.Condition[aspen.types.Decimal] = ...,
+        paid_at: aspen.Condition[aspen.types.datetime] = ...,
+        token: aspen.Condition[aspen.types.UUID] = ...,
+        *,
+        limit: int | None = None,
+        at: aspen.ReadAt = None,
+    ) -> int:
+        """Counts the selected rows by reading their keys."""
+        return await self._table.count(
+            group,
+            price,
+            paid_at,
+            token,
+            index="by_price",
+            limit=limit,
+            at=at,
+        )
+
+    async def by_price_exists(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        price: aspen.Condition[aspen.types.Decimal] = ...,
+        paid_at: aspen.Condition[aspen.types.datetime] = ...,
+        token: aspen.Condition[aspen.types.UUID] = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> bool:
+        """Returns whether any row is selected."""
+        return await self._table.exists(group, price, paid_at, token, index="by_price", at=at)
+
     async def prices(
         self,
-        group: str | aspen.Omitted = ...,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
         *,
         at: aspen.ReadAt = None,
     ) -> aspen.Total:
         """Selects a total by (group)."""
         return await self._table.total(group, index="prices", at=at)
+
+    async def prices_groups(
+        self,
+        group: str | aspen.AnyOf[str] | aspen.Omitted = ...,
+        *,
+        at: aspen.ReadAt = None,
+    ) -> typing.Sequence[aspen.Group]:
+        """Returns the selected groups, in order."""
+        return await self._table.groups(group, index="prices", at=at)

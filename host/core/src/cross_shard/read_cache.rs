@@ -176,19 +176,20 @@ impl ReadCache {
         while ranges.peek().is_some() && self.bytes < CALL_READ_BYTES_MAX {
             let mut parts = vec![];
             let mut fetches = vec![];
-            while fetches.len() < PREFETCH_PAGES_MAX
-                && let Some(range) = ranges.next()
-            {
-                // A range on all shards would exceed the limit.
-                if let Err(part) = self.complete.first_part(range, reverse)
-                    && self.router.range_shard(&part).is_some()
-                {
-                    fetches.extend(self.page_fetches(&part, reverse, READ_AHEAD_BYTES / 4));
-                    parts.push(part);
+            while let Some(range) = ranges.peek() {
+                if let Err(part) = self.complete.first_part(range, reverse) {
+                    let pages = self.page_fetches(&part, reverse, READ_AHEAD_BYTES / 4);
+                    if !fetches.is_empty() && fetches.len() + pages.len() > PREFETCH_PAGES_MAX {
+                        break;
+                    }
+                    parts.push((part, pages.len()));
+                    fetches.extend(pages);
                 }
+                ranges.next();
             }
-            for (part, page) in parts.into_iter().zip(self.fetch(source, fetches)?) {
-                self.insert_pages(part, reverse, vec![page]);
+            let mut pages = self.fetch(source, fetches)?.into_iter();
+            for (part, count) in parts {
+                self.insert_pages(part, reverse, pages.by_ref().take(count).collect());
             }
         }
         Ok(())

@@ -58,13 +58,14 @@ pub(super) fn visit(
     merge.finish()
 }
 
-/// Calls `visit` with the keys of `range` until it returns false, without reading their values.
-/// Calls `pay` for every key, including one that the call has deleted.
+/// Calls `visit` with the keys of `range` until it returns false. Reads their values only if
+/// `reads_values` is true. Calls `pay` for every key, including one that the call has deleted.
 pub(super) fn visit_keys(
     overlay: &Overlay,
     view: &dyn View,
     range: &KeyRange,
     reverse: bool,
+    reads_values: bool,
     pay: &mut dyn FnMut(usize) -> Result<(), CallStop>,
     visit: &mut dyn FnMut(&[u8]) -> bool,
 ) -> Result<(), CallStop> {
@@ -78,7 +79,7 @@ pub(super) fn visit_keys(
         paid.is_ok() && (!exists || visit(key))
     };
     let mut continues = true;
-    view.scan_keys(range, reverse, &mut |stored| {
+    let mut visit_stored = |stored: &[u8]| {
         let is_due = |key: &[u8]| if reverse { key >= stored } else { key <= stored };
         while let Some((key, value)) = writes.next_if(|(key, _)| is_due(key.as_bytes())) {
             continues = step(key.as_bytes(), value.is_some());
@@ -88,7 +89,12 @@ pub(super) fn visit_keys(
         }
         continues = step(stored, true);
         continues
-    })?;
+    };
+    if reads_values {
+        view.scan(range, reverse, &mut |key, _| visit_stored(key))?;
+    } else {
+        view.scan_keys(range, reverse, &mut visit_stored)?;
+    }
     while continues && let Some((key, value)) = writes.next() {
         continues = step(key.as_bytes(), value.is_some());
     }
@@ -294,7 +300,7 @@ mod tests {
             let plain = Overlay::new(Revision::new(9));
             let applied = scan(&plain, &after, &range, reverse, limit, &mut |_| Ok(())).unwrap();
             let mut keys = vec![];
-            visit_keys(&overlay, &model, &range, reverse, &mut |_| Ok(()), &mut |key| {
+            visit_keys(&overlay, &model, &range, reverse, false, &mut |_| Ok(()), &mut |key| {
                 keys.push(key.to_vec());
                 keys.len() <= limit
             })

@@ -15,7 +15,7 @@ use aspen_core::placement::{copy_shard, copy_tag, descriptor_key};
 use aspen_core::view::Record;
 use aspen_tables::descriptor::{Descriptor, unregistered};
 use aspen_tables::guest::{self, Operation};
-use aspen_tables::layout::Cell;
+use aspen_tables::layout::{self, Cell};
 use aspen_tables::limits::{PAGE_ROWS_MAX, ROW_BYTES_MAX, ROW_KEY_BYTES_MAX};
 use aspen_tables::store::{CallStore, Counted, Page, Store};
 use aspen_tables::{Constraint, TableErrorKind};
@@ -336,7 +336,11 @@ impl CallStore for Access<'_> {
             }
             counted.keys < limit
         };
-        visit_keys(&call.overlay, &call.view(), &range, reverse, &mut pay, &mut add)?;
+        // A coordinator fetches and validates whole records. Unlike index entries, rows can be
+        // large, so they must count toward the limits of such a call wherever it runs.
+        let indexes = layout::prefix(&self.table.schema.name, layout::INDEXES);
+        let reads_values = call.may_cross_shards() && !range.start.starts_with(&indexes);
+        visit_keys(&call.overlay, &call.view(), &range, reverse, reads_values, &mut pay, &mut add)?;
         Ok(counted)
     }
 }

@@ -44,7 +44,7 @@ use aspen_functions::{Level, Options, PROFILE_VERSION, STACK_BYTES};
 use bytes::Bytes;
 
 /// The digest that replicas compare, after every call has been applied to an empty shard.
-const DIGEST: &str = "62f2612473c809ff";
+const DIGEST: &str = "362c5ec2497d0a77";
 
 /// A single call or a series of calls.
 pub struct Case {

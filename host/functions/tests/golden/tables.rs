@@ -11,6 +11,7 @@ use aspen_tables::component::append_schemas;
 use aspen_tables::descriptor::Descriptor;
 use aspen_tables::guest::Operation::{self, *};
 use aspen_tables::schema::Schema;
+use aspen_tables::select::Selection;
 use aspen_tables::value::Value::{self, List, Null};
 use bytes::Bytes;
 
@@ -63,6 +64,11 @@ pub fn add(cases: &mut Vec<Case>) {
     };
     let (key, tag) = (|id: u32| vec!["a".into(), id.into()], || List(vec!["a".into()]));
     let scan = |index, lower| vec![index, tag(), lower, Null, false.into(), 2.into(), Null];
+    let select = |index, equal, skip: u32| {
+        vec![index, equal, Null, Null, false.into(), Null, Null, skip.into()]
+    };
+    let sizes = || List(vec!["a".into(), Selection::any_of([3.0.into(), 1.0.into(), 8.0.into()])]);
+    let merged = vec!["by_size".into(), sizes(), Null, Null, true.into(), 2.into(), Null];
     for (name, operation, input) in [
         ("get", Get, key(1)),
         ("get many", Operation::GetMany, vec![List(vec![List(key(1)), List(key(9))]), Null]),
@@ -81,6 +87,13 @@ pub fn add(cases: &mut Vec<Case>) {
         ("scan index", Scan, scan("by_size".into(), List(vec![1.into(), false.into()]))),
         ("scan malformed", Scan, vec![]),
         ("total", Total, vec!["ids".into(), tag(), Null, Null]),
+        ("groups", Groups, vec!["ids".into(), tag(), Null, Null]),
+        ("count", Count, select(Null, tag(), 1)),
+        ("count any of", Count, select("by_size".into(), sizes(), 0)),
+        ("scan any of", Scan, merged),
+        ("delete many", DeleteMany, select(Null, tag(), 1)),
+        ("patch", Patch, vec![List(key(1)), List(vec![2.into()]), List(vec![7.5.into()])]),
+        ("patch absent", Patch, vec![List(key(9)), List(vec![]), List(vec![])]),
         ("next id", NextId, vec!["a".into()]),
     ] {
         add(name, SCHEMA, "execute", args(operation, input));

@@ -285,14 +285,15 @@ impl View for SnapshotView<'_> {
     }
 
     fn prefetch_ranges(&self, ranges: &[KeyRange], reverse: bool) -> Result<(), HostError> {
-        let shard = |range: &KeyRange| self.shards.router.range_shard(range);
-        self.shards.open(ranges.iter().filter_map(shard))?;
+        let shards = |range: &KeyRange| self.shards.router.range_shards(range);
+        self.shards.open(ranges.iter().flat_map(shards))?;
         let mut remote = vec![];
         for range in ranges {
-            if let Some(shard) = shard(range)
-                && self.shards.view_of_range(shard, range)?.is_none()
-            {
-                remote.push(range.clone());
+            for shard in shards(range) {
+                if self.shards.view_of_range(shard, range)?.is_none() {
+                    remote.push(range.clone());
+                    break;
+                }
             }
         }
         self.cached.prefetch_ranges(&remote, reverse)

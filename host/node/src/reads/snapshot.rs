@@ -128,8 +128,11 @@ impl Snapshot {
     pub fn pin(&self, reader: &StateReader, router: ShardRouter) -> Pinned {
         let at = self.at(reader.shard());
         let header = reader.header();
-        if matches!(at, At::Time(time) if header.clock <= time) {
-            return Pinned::Behind;
+        match at {
+            At::Time(time) if header.clock <= time => return Pinned::Behind,
+            // The replica has been reopened, and has not replayed its log yet.
+            At::Revision(revision) if header.revision < revision => return Pinned::Unavailable,
+            _ => {}
         }
         let mut view = None;
         if !self.is_historical() && is_unchanged(&header, at) {

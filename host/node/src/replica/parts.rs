@@ -4,7 +4,7 @@
 
 use aspen_core::ids::{CatalogVersion, LayoutId, ShardId};
 use aspen_core::sync::Mutex;
-use aspen_store::{Raft, ShardLog, Snapshot, SnapshotReceiver, StateReader, TypeConfig};
+use aspen_store::{Raft, ShardLog, Snapshot, SnapshotReceiver, StateReader, TypeConfig, Vote};
 use openraft::raft::linearizable_read::Linearizer;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -47,6 +47,8 @@ pub struct Replica {
     /// quorum).
     pub(super) resuming: tokio::sync::Mutex<()>,
     pub(super) read_rounds: ReadRounds<Result<Linearizer<TypeConfig>, ReplicaError>>,
+    /// The latest vote under which a linearizable read has found the state up to date.
+    pub(super) linearized: Mutex<Option<Vote>>,
     pub(super) batches: Batches,
     pub(super) clock: ShardClock,
     /// A warning about a digest mismatch that cannot be attributed to this replica with certainty.
@@ -108,6 +110,7 @@ impl Replica {
             served,
             resuming,
             read_rounds: ReadRounds::default(),
+            linearized: Mutex::default(),
             batches: Batches::default(),
             clock,
             warning,

@@ -124,12 +124,30 @@ impl Replica {
         if is_injected(Bug::StaleRead) && self.leader() == Some(NodeId::new(*self.raft.node_id())) {
             return Ok(());
         }
-        let linearizer = self.read_rounds.share(|| self.read_round()).await?;
-        if linearizer.applied() >= Some(linearizer.read_log_id().log_id()) {
+        // A write is acknowledged only once readers see it. So after one read has waited for the
+        // entries of earlier terms and processes, a group's only member is always up to date.
+        let sole = self.vote_as_sole_member();
+        if sole.is_some() && sole == *self.linearized.lock() {
             return Ok(());
         }
-        let ready = Box::pin(linearizer.await_ready(&self.raft)).await;
-        ready.map(|_| ()).map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))
+        let linearizer = self.read_rounds.share(|| self.read_round()).await?;
+        if linearizer.applied() < Some(linearizer.read_log_id().log_id()) {
+            let ready = Box::pin(linearizer.await_ready(&self.raft)).await;
+            ready.map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))?;
+        }
+        *self.linearized.lock() = sole;
+        Ok(())
+    }
+
+    /// Returns this replica's vote if it leads a group without other voters or learners.
+    ///
+    /// The metrics may be one membership change behind. Another node can lead only after it has
+    /// been added as a learner and then as a voter.
+    fn vote_as_sole_member(&self) -> Option<Vote> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let is_alone = metrics.membership_config.nodes().count() == 1;
+        (is_alone && metrics.state.is_leader()).then_some(metrics.vote)
     }
 
     /// Returns the index that a follower must apply before a linearizable read.

@@ -51,10 +51,6 @@ const UNFLUSHED_CALL_TIME_PER_FLUSH: u32 = 16;
 /// The most function time that [`UNFLUSHED_CALL_TIME_PER_FLUSH`] allows.
 const UNFLUSHED_CALL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Maximum number of aliases cached by the apply worker. The cache is cleared when it is full. The
-/// limit is higher than the number of aliases expected to be in use at one time.
-const ALIAS_CACHE_MAX: usize = 1024;
-
 /// Maximum number of empty ranges that an apply batch remembers: the inserts of several full calls.
 const GAPS_MAX: usize = 4096;
 
@@ -88,8 +84,6 @@ pub struct BufferedState {
     pub cache: RecordCache,
     /// The previous change set's buffer, kept for reuse.
     change_buffer: Vec<Change>,
-    /// Aliases as of this batch.
-    names: RefCell<BTreeMap<Name, Arc<Alias>>>,
     progress: Progress,
     membership: StoredMembership,
     resident: Resident,
@@ -135,7 +129,6 @@ impl BufferedState {
             below: Memtables::default(),
             cache,
             change_buffer: vec![],
-            names: RefCell::default(),
             progress: file.progress,
             membership: file.membership.clone(),
             resident: std::mem::take(&mut file.resident),
@@ -397,18 +390,11 @@ impl Components for BufferedState {
     }
 
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError> {
-        if let Some(alias) = self.names.borrow().get(name) {
-            return Ok(Some(alias.clone()));
-        }
-        let alias = self.overlay()?.alias(name)?;
-        if let Some(alias) = &alias {
-            let mut names = self.names.borrow_mut();
-            if names.len() >= ALIAS_CACHE_MAX {
-                names.clear();
-            }
-            names.insert(name.clone(), alias.clone());
-        }
-        Ok(alias)
+        // Starting a read of the file costs more than most calls.
+        let batch = Some(&self.batch);
+        let memory =
+            OverlayView { batch, memtables: &self.below, cache: None, db: None, owned: None };
+        memory.alias(name).or_else(|_| self.overlay()?.alias(name))
     }
 
     fn aliases(&self) -> Result<Vec<(Name, Arc<Alias>)>, HostError> {
@@ -447,13 +433,11 @@ impl State for BufferedState {
     fn set_alias(&mut self, name: &Name, alias: Arc<Alias>) {
         let history = alias.history.len() * size_of::<AliasTarget>();
         self.bytes.writes += name.as_str().len() + history + RECORD_OVERHEAD_BYTES;
-        self.names.get_mut().remove(name);
         self.batch.aliases.insert(name.clone(), Some(alias));
     }
 
     fn remove_alias(&mut self, name: &Name) {
         self.bytes.writes += name.as_str().len() + RECORD_OVERHEAD_BYTES;
-        self.names.get_mut().remove(name);
         self.batch.aliases.insert(name.clone(), None);
     }
 

@@ -293,7 +293,7 @@ impl Components for OverlayView<'_> {
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError> {
         match self.newest_first().find_map(|memtable| memtable.aliases.get(name)) {
             Some(alias) => Ok(alias.clone()),
-            None => self.file()?.alias(name),
+            None => self.memtables.flushed_alias(name, || self.file()?.alias(name)),
         }
     }
 

@@ -94,7 +94,8 @@ impl Operator {
             let count = table.indexes.len();
             if count == LABELED_INDEXES.len() || (variant % 4 == 0 && count > 0) {
                 let name = &table.indexes[usize::from(variant) % count].index.name;
-                let kept = Vec::from_iter(LABELED_INDEXES.into_iter().filter(|other| other != name));
+                let kept =
+                    Vec::from_iter(LABELED_INDEXES.into_iter().filter(|other| other != name));
                 let next = table_component(replicated, table.version, &kept);
                 client.functions().upload(ITEM, next).await?;
                 return client.tables().drop_index(ITEM, name).await;

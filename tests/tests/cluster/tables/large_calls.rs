@@ -1,11 +1,13 @@
-//! One call that deletes 2,000 rows of 1 KB with three indexes each.
+//! Calls that delete 2,000 rows of 1 KB with three indexes each, or count 20 MB of rows.
 
 use std::collections::BTreeSet;
 
 use aspen_client::tables::ImportMode;
-use aspen_client::{Client, FirstRun, KeyRange, ReadAt, ScanOptions, WatchFrom, WatchOptions};
+use aspen_client::{
+    Client, FirstRun, GuestFault, KeyRange, ReadAt, ScanOptions, WatchFrom, WatchOptions,
+};
 use aspen_node::Timing;
-use aspen_tables::guest::Operation::DeleteMany;
+use aspen_tables::guest::Operation::{Count, DeleteMany};
 use aspen_tables::value::Value::{List, Null};
 use aspen_tests::cluster::Cluster;
 use aspen_tests::tables::{ITEM, args, audit, output, row, schema};
@@ -36,6 +38,32 @@ async fn call_deletes_2000_rows_atomically_on_four_shards() {
 #[tokio::test(flavor = "multi_thread")]
 async fn timer_deletes_2000_rows_atomically_on_four_shards() {
     delete_rows(4, Trigger::Timer).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn counted_rows_are_subject_to_the_read_limit_on_any_number_of_shards() {
+    for shards in [1, 4] {
+        let cluster = Cluster::with_shards(1, shards, Timing::default()).await;
+        let client = cluster.client().await;
+        upload(&client, &schema(1, &[])).await.unwrap();
+        let padding = "x".repeat(500_000);
+        for id in 0..40 {
+            let mut values = row(id, &padding, None, 0);
+            values[0] = SHOP.into();
+            client.tables().import(ITEM, vec![named(values)], ImportMode::Insert).await.unwrap();
+        }
+
+        let shop = List(vec![SHOP.into()]);
+        let args = args(Count, vec![Null, shop, Null, Null, false.into(), Null, Null, Null]);
+        let within_tag = client.call(ITEM, "execute", SHOP, &args).await.unwrap();
+        assert_eq!(output(within_tag.value), 40_u32.into());
+        let call = client.call_cross_shard(ITEM, "execute", SHOP, &args).await;
+        let query = client.query_cross_shard(ITEM, "execute", SHOP, &args, ReadAt::Latest).await;
+        for error in [call.unwrap_err(), query.unwrap_err()] {
+            assert_eq!(error.fault(), Some(&GuestFault::TooManyReads), "{error}");
+        }
+        cluster.stop().await;
+    }
 }
 
 async fn delete_rows(shards: u16, trigger: Trigger) {
