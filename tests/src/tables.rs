@@ -228,7 +228,11 @@ async fn audit_layout(client: &Client) -> Result<BTreeMap<u32, Vec<Value>>, Erro
             }
         };
         rows = under(&items, "row/").map(current).collect();
-        table.indexes.iter().filter(|_| is_live).for_each(|it| audit_index(&items, &rows, it));
+        table
+            .indexes
+            .iter()
+            .filter(|_| is_live)
+            .for_each(|it| audit_index(&items, table, &rows, it));
     }
     if let [table @ Descriptor { state: TableState::Ready, .. }] = &copies[..] {
         let indexes =
@@ -259,7 +263,12 @@ fn audit_copies(client: &Client, items: &[Item], is_replicated: bool) {
     assert_eq!(under(items, "copy/").count(), count, "tables: a copy belongs to no shard");
 }
 
-fn audit_index(items: &[Item], rows: &[(&[u8], Value)], entry: &IndexDescriptor) {
+fn audit_index(
+    items: &[Item],
+    table: &Descriptor,
+    rows: &[(&[u8], Value)],
+    entry: &IndexDescriptor,
+) {
     let (index, name) = (&entry.index, &entry.index.name);
     let (mut entries, mut groups) = (vec![], BTreeMap::<_, [i128; 2]>::new());
     for (pointer, row) in rows {
@@ -267,7 +276,14 @@ fn audit_index(items: &[Item], rows: &[(&[u8], Value)], entry: &IndexDescriptor)
             let former = || row.get("price").filter(|_| name == "cents");
             row.get(name).or_else(former).expect("tables: a row lacks an indexed field")
         };
-        for key in entry_keys(index, pointer, field(&index.fields[0])) {
+        let mut value = field(&index.fields[0]).clone();
+        if let Some(Field { ty: Type::Enum(cases), .. }) =
+            table.fields.iter().find(|field| field.name == index.fields[0])
+        {
+            let position = cases.iter().position(|case| Value::from(case.as_str()) == value);
+            value = Value::Integer(position.unwrap() as i128);
+        }
+        for key in entry_keys(index, pointer, &value) {
             match &index.kind {
                 IndexKind::Index | IndexKind::Unique => entries.push((key, *pointer)),
                 IndexKind::Count => groups.entry(key).or_default()[0] += 1,

@@ -297,6 +297,19 @@ impl Selection {
     }
 }
 
+/// Returns the numbers of the spans of a count or sum in the order of their groups. It differs from
+/// the order of their keys if the tags are strings, which are not stored in their order.
+pub fn group_order(spans: &[Span], index: &Index) -> Vec<usize> {
+    let mut numbers = Vec::from_iter(0..spans.len());
+    if index.has_tag() {
+        numbers.sort_by_key(|number| match spans[*number].values.first() {
+            Some(Value::Text(tag)) => Some(tag),
+            _ => None,
+        });
+    }
+    numbers
+}
+
 /// Copies a value, but no more of it than shows that no key has it. A value may be copied into many
 /// combinations.
 fn shortened(value: &Value) -> Value {

@@ -9,8 +9,8 @@ pub const TEXT: u8 = 0x02;
 /// The type code for zero. `ZERO + n` marks a positive `n`-byte integer and `ZERO - n` a negative
 /// one.
 pub const ZERO: u8 = 0x14;
-/// The type codes of integers with more than 8 bytes. Their length follows, complemented if they are
-/// negative.
+/// The type codes of integers with more than 8 bytes. Their length follows, complemented if they
+/// are negative.
 pub const LONG_NEGATIVE: u8 = ZERO - 9;
 pub const LONG_POSITIVE: u8 = ZERO + 9;
 pub const DOUBLE: u8 = 0x21;

@@ -1,7 +1,5 @@
 //! Live queries in combination with expiry, deployments, access control, tables and failover.
 
-use std::future::poll_fn;
-use std::task::Poll;
 use std::time::Duration;
 
 use aspen_client::tables::Allow;
@@ -195,45 +193,41 @@ async fn live_query_of_a_global_index_survives_failover_and_migration() {
     cluster.stop().await;
 }
 
-/// An embedded store serves a query in the caller's task, so the test can suspend the query at each
-/// of its await points in turn.
+/// An embedded store serves a query in the caller's task, so the test can suspend the query.
 #[tokio::test]
 async fn snapshot_query_restarts_after_a_write_that_cannot_be_undone() {
+    /// More than a node runs at once.
+    const QUERIES_MAX: usize = 256;
     let directory = tempfile::tempdir().unwrap();
     let store = aspen_node::open(directory.path()).await.unwrap();
     let client = store.client().clone();
     client.functions().upload("probe", component("probe")).await.unwrap();
     let (args, large) = ([1u32.into(), false.into()], vec![0; 900 << 10]);
     let count = |at| Box::pin(client.query_cross_shard("probe", "count", "k", &args, at));
-    let overwrite = async || {
-        let mut all = client.transaction().put("flight/0", "");
+    let overwrite = async |flight: &str| {
+        let mut all = client.transaction().put(flight, "");
         for key in ["a", "b", "c", "d", "e"] {
             client.put(key, &large).await.unwrap();
             all = all.delete(key);
         }
         all.commit().await.unwrap();
     };
-    overwrite().await;
+    overwrite("flight/0").await;
     let earlier = ReadAt::Time(client.watermark(..).await.unwrap().time);
-    overwrite().await;
+    overwrite("flight/0").await;
     let error = count(earlier).await.unwrap_err();
     assert!(matches!(error.reply(), Some(ErrorReply::ValueNotKept { .. })), "{error}");
 
-    for steps in 1.. {
-        let (mut query, mut polls) = (count(ReadAt::Latest), 0);
-        let is_done = poll_fn(|context| {
-            polls += 1;
-            match query.as_mut().poll(context) {
-                Poll::Pending if polls == steps => Poll::Ready(false),
-                polled => polled.map(|reply| reply.unwrap().value.is_some()),
-            }
-        });
-        if is_done.await {
-            assert!(steps > 2, "the query was not suspended after it took its snapshot");
-            break;
-        }
-        overwrite().await;
-        assert_eq!(query.await.unwrap().value, Some(Val::U32(1)));
+    // These queries keep their turns until they are polled again, so the last one has to wait with
+    // the snapshot that it has taken.
+    let mut queries = Vec::from_iter((0..QUERIES_MAX).map(|_| count(ReadAt::Latest)));
+    for query in &mut queries {
+        let _ = futures::poll!(query.as_mut());
     }
+    let last = queries.pop().unwrap();
+    client.delete("flight/0").await.unwrap();
+    overwrite("flight/1").await;
+    drop(queries);
+    assert_eq!(last.await.unwrap().value, Some(Val::U32(0)), "the query has not restarted");
     store.close().await;
 }

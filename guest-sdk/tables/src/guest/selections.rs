@@ -15,7 +15,7 @@ use crate::limits::{GROUPS_MAX, PAGE_ROWS_BYTES, PAGE_ROWS_MAX};
 use crate::merge::Merge;
 use crate::row::Row;
 use crate::schema::{Index, Schema, field};
-use crate::select::{Selection, Span};
+use crate::select::{Selection, Span, group_order};
 use crate::shadow::{is_stale, load};
 use crate::store::{CallStore, Page};
 use crate::types::Type;
@@ -292,7 +292,7 @@ impl<'a, S: CallStore> Table<'a, S> {
         self.store.prefetch_ranges(spans.map(|span| span.keys(&selected.prefix)), selected.reverse)
     }
 
-    /// Returns up to `limit` entries, after skipping some. It may return fewer although more follow.
+    /// Returns up to `limit` entries, after skipping some. It may stop early although more follow.
     fn entries(
         &mut self,
         selected: &mut Selected<'_>,
@@ -484,8 +484,9 @@ impl<'a, S: CallStore> Table<'a, S> {
     ) -> Result<(), S::Error> {
         self.prefetch_spans(selected)?;
         let prefix = &selected.prefix;
-        for (number, span) in selected.all.iter().enumerate() {
-            let mut keys = span.keys(prefix);
+        let index = selected.index.expect("only a count or sum has cells");
+        for number in group_order(&selected.all, index) {
+            let mut keys = selected.all[number].keys(prefix);
             while !keys.is_empty() {
                 let page = self.store.scan(&keys, false, PAGE_ROWS_MAX)?;
                 for (key, cell) in page.items() {

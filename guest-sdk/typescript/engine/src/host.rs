@@ -88,8 +88,8 @@ pub fn bytes_of(value: &Value) -> Result<Vec<u8>> {
 }
 
 /// Decodes the output as the type with this number, if there is one. Throws `{ rejected, message }`
-/// for a `table-error`, with `index` and `fields` for a duplicate. The input is CBOR, or an array to
-/// encode. Throws null if the encoder declines that array.
+/// for a `table-error`, with `index` and `fields` for a duplicate. The input is CBOR, or an array
+/// to encode. Throws null if the encoder declines that array.
 fn execute(
     ctx: &Ctx,
     table: &Value,

@@ -7,6 +7,7 @@ use aspen_tables::descriptor::Descriptor;
 use aspen_tables::layout;
 use aspen_tables::limits::GROUPS_MAX;
 use aspen_tables::schema::{Index, field};
+use aspen_tables::select::group_order;
 use aspen_tables::value::Value;
 use aspen_tables::write;
 use futures::TryStreamExt;
@@ -177,7 +178,12 @@ impl Tables<'_> {
 
         let index = aggregate(&resolved);
         let mut groups = vec![];
-        for (number, mut stored) in by_range.into_iter().enumerate() {
+        let order = match &resolved.keys {
+            Keys::Spans(spans) => group_order(spans, index),
+            Keys::AllTags(_) | Keys::AllTextTags(_) => Vec::from_iter(0..by_range.len()),
+        };
+        for number in order {
+            let mut stored = std::mem::take(&mut by_range[number]);
             if let Keys::AllTextTags(_) = resolved.keys {
                 stored.sort_by(|(one, _), (other, _)| split(one).cmp(&split(other)));
             }

@@ -86,7 +86,7 @@ async fn random_programs_have_the_same_results_errors_and_fuel_on_any_shard_coun
         let function = if is_local { "run-local" } else { "run" };
         programs.push((Invocation::new("app", function, program(home, &steps)), pick(6) == 0));
     }
-    for (function, count) in [("run", 1), ("run", 3), ("run-local", 3)] {
+    for (function, count) in [("run", 1), ("run", 6), ("run-local", 6)] {
         let steps = [[READ_MANY, 0, count], [ADD, u32::from(function == "run"), 0]];
         programs.push((Invocation::new("app", function, program(0, &steps)), false));
     }
