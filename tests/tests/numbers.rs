@@ -260,8 +260,13 @@ fn documents_on_data() -> Vec<Phrase> {
         ("A commit with more than {} of changes", vec![bytes(CHANGE_SET_BYTES_MAX)]),
         ("than the last {} deletions", vec![n(TOMBSTONES_MAX)]),
         (
-            "{} gets, scans and scanned keys; {} of keys and range bounds; {} of records",
-            vec![n(CALL_READS_MAX), bytes(CALL_READ_KEYS_BYTES_MAX), bytes(CALL_READ_BYTES_MAX)],
+            "{} gets and scans; {} scanned keys; {} of keys and range bounds; {} of records",
+            vec![
+                n(CALL_READS_MAX),
+                n(CALL_SCANNED_KEYS_MAX),
+                bytes(CALL_READ_KEYS_BYTES_MAX),
+                bytes(CALL_READ_BYTES_MAX),
+            ],
         ),
         ("| keys per lease | {} |", vec![n(LEASE_KEYS_MAX)]),
         ("| keys attached to leases, per shard | {},", vec![bytes(LEASED_KEYS_BYTES_MAX)]),

@@ -98,7 +98,7 @@ def any_of(values: Iterable[object]) -> object:
     """Matches any of several values in a selection, like SQL's `IN`: `by_author(any_of(names))`.
 
     The rows of all values are merged in the order of the fields that follow. A selection may have
-    up to 1,000 combinations of values.
+    up to 10,000 combinations of values.
     """
     if isinstance(values, (str, bytes)):
         raise TypeError("any_of takes a collection of values, not a single one")

@@ -52,7 +52,7 @@ pub struct AnyOf<I>(I);
 /// Matches any of several values, like SQL's `IN`: `Post::by_author(any_of(&authors))`.
 ///
 /// The rows of all values are merged in the order of the fields that follow. This costs one search
-/// per value, and a selection may have up to 1,000 combinations of values.
+/// per value, and a selection may have up to 10,000 combinations of values.
 pub fn any_of<I: IntoIterator>(values: I) -> AnyOf<I> {
     AnyOf(values)
 }

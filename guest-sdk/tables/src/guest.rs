@@ -302,9 +302,14 @@ impl<'a, S: CallStore> Table<'a, S> {
     }
 
     fn missing(&self, key: &[Value]) -> TableError {
-        let Schema { name, key: fields, .. } = self.schema;
-        let entries = fields.iter().zip(key);
-        let entries = entries.map(|(field, value)| format!("\"{field}\": {}", value.abbreviated()));
+        let Schema { name, fields, .. } = self.schema;
+        let mut entries = vec![];
+        for (field, value) in self.schema.key.iter().zip(key) {
+            // JavaScript passes an integer as a float. Any other mismatch is shown as it is.
+            let mut value = value.clone();
+            let _ = layout::conform(fields, field, &mut value);
+            entries.push(format!("\"{field}\": {}", value.abbreviated()));
+        }
         NotFound.error(format!("{name} has no row {{{}}}", list(entries)))
     }
 

@@ -45,7 +45,7 @@ pub const DECIMAL_DIGITS_MAX: u8 = 28;
 pub const FORMER_VERSIONS_MAX: usize = 8;
 
 /// Maximum number of combinations of values in a selection with `any_of`. Each takes a search.
-pub const ANY_OF_VALUES_MAX: usize = 1000;
+pub const ANY_OF_VALUES_MAX: usize = 10_000;
 
 /// Maximum number of groups of a count or sum that one operation returns.
 pub const GROUPS_MAX: usize = 10_000;

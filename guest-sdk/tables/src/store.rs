@@ -149,6 +149,7 @@ impl Page {
     /// Appends a key and its value.
     pub fn push(&mut self, key: &[u8], value: &[u8]) {
         let start = self.bytes.len();
+        self.bytes.reserve(key.len() + value.len());
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(value);
         self.offsets.push([start, start + key.len(), self.bytes.len()]);

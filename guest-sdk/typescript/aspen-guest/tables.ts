@@ -369,7 +369,7 @@ export class Select<Row, Field = never> {
   }
 
   [Symbol.iterator](): Iterator<Row, undefined> {
-    return new Scan<Row>(this.#query, (iterators += 1n));
+    return new Scan<Row>(this.#query, (iterators += 1n)).rows();
   }
 
   #execute(operation: number, limit: number): number {
@@ -765,9 +765,17 @@ class Scan<Row> {
     return all.slice(offsetAt(this.#count - 1), offsetAt(this.#count));
   }
 
-  next(): IteratorResult<Row, undefined> {
-    const value = this.read();
-    return value ? { done: false, value } : { done: true, value: undefined };
+  *rows(): Generator<Row, undefined> {
+    const { source } = this.#query;
+    for (let first = this.read(); first; first = this.read()) {
+      yield first;
+      // Local variables are much faster than fields.
+      const rows = this.#rows;
+      const writes = this.#writes;
+      let count = this.#count;
+      while (count < rows.length && source.writes === writes) yield rows[count++]!;
+      this.#count = count;
+    }
   }
 
   /** Returns the next row. `limit` is the size of the next page, if one is needed. */

@@ -243,6 +243,7 @@ mod tests {
         check(record(), "{b: -1, a: 3,}", "{a: 3, b: some(-1)}");
         check(record(), "{%a: 3}", "{a: 3}");
         check(Type::Record(vec![field("b", Type::Option(boxed(Type::U8).unwrap()))]), "{:}", "{:}");
+        check(Type::Record(vec![field("b", Type::Option(boxed(Type::U8).unwrap()))]), "{}", "{:}");
         check(Type::Option(boxed(Type::String).unwrap()), "\"a \\\"b\\\"\"", r#"some("a \"b\"")"#);
         check(Type::Option(boxed(Type::Enum(names())).unwrap()), "%ok", "some(%ok)");
         check(Type::Result(boxed(Type::Enum(names())), None), "%ok", "ok(%ok)");

@@ -259,10 +259,14 @@ pub const CORES_PER_SHARD: usize = 4;
 /// more with each shard, and a reshard can add more.
 pub const DEFAULT_SHARDS_MAX: u16 = 8;
 
-/// Maximum number of reads by a call that may cross shards: gets, scans and scanned keys. Each is
-/// validated in apply, which then takes about as long as the longest function call. Deleting a row
-/// with three indexes takes 6 to 16 reads.
+/// Maximum number of reads by a call that may cross shards: gets and scans. Each is validated in
+/// apply, which then takes about as long as the longest function call. Deleting a row with three
+/// indexes takes 6 to 16 reads.
 pub const CALL_READS_MAX: usize = 32_768;
+
+/// Maximum number of keys that such a call scans, counts or skips. Validating the next key of a
+/// range takes less than a quarter as long as a search.
+pub const CALL_SCANNED_KEYS_MAX: usize = 4 * CALL_READS_MAX;
 
 /// Maximum total size of the keys and range bounds that such a call reads. This allows 128 bytes
 /// for each read.

@@ -10,6 +10,7 @@
 //! Out of scope: flush scheduling (`apply/worker.rs`). Start with `live_state.rs`.
 
 mod buffered_state;
+mod cached_file;
 mod digests;
 mod flusher;
 mod live_state;

@@ -34,6 +34,7 @@ use crate::limits::RECORD_OVERHEAD_BYTES;
 pub use change_batch::ChangeBatch;
 pub use change_tail::{ChangeBatches, ChangeTail};
 pub use range_tombstones::{RangeTombstones, successor};
+pub(crate) use record_cache::CachedScan;
 pub use record_cache::RecordCache;
 
 /// Number of keys in one sorted run of a memtable. Sorting a run blocks apply or a scan for tens of

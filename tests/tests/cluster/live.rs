@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use aspen_client::tables::Allow;
 use aspen_client::{
-    AccessChange, Client, Error, ErrorKind, Invocation, Name, ReadAt, Retention, Subscription, Val,
-    ttl,
+    AccessChange, Client, ClientTransaction, Error, ErrorKind, Invocation, Name, ReadAt, Retention,
+    Subscription, Val, ttl,
 };
 use aspen_node::Timing;
 use aspen_protocol::ErrorReply;
@@ -204,17 +204,16 @@ async fn snapshot_query_restarts_after_a_write_that_cannot_be_undone() {
     client.functions().upload("probe", component("probe")).await.unwrap();
     let (args, large) = ([1u32.into(), false.into()], vec![0; 900 << 10]);
     let count = |at| Box::pin(client.query_cross_shard("probe", "count", "k", &args, at));
-    let overwrite = async |flight: &str| {
-        let mut all = client.transaction().put(flight, "");
+    let overwrite = async |mut all: ClientTransaction| {
         for key in ["a", "b", "c", "d", "e"] {
             client.put(key, &large).await.unwrap();
             all = all.delete(key);
         }
         all.commit().await.unwrap();
     };
-    overwrite("flight/0").await;
+    overwrite(client.transaction().put("flight/0", "")).await;
     let earlier = ReadAt::Time(client.watermark(..).await.unwrap().time);
-    overwrite("flight/0").await;
+    overwrite(client.transaction().put("flight/0", "")).await;
     let error = count(earlier).await.unwrap_err();
     assert!(matches!(error.reply(), Some(ErrorReply::ValueNotKept { .. })), "{error}");
 
@@ -225,8 +224,7 @@ async fn snapshot_query_restarts_after_a_write_that_cannot_be_undone() {
         let _ = futures::poll!(query.as_mut());
     }
     let last = queries.pop().unwrap();
-    client.delete("flight/0").await.unwrap();
-    overwrite("flight/1").await;
+    overwrite(client.transaction().delete("flight/0")).await;
     drop(queries);
     assert_eq!(last.await.unwrap().value, Some(Val::U32(0)), "the query has not restarted");
     store.close().await;

@@ -11,7 +11,7 @@ use crate::cbor::token::Token;
 use crate::error::TableError;
 use crate::error::TableErrorKind::{Corrupt, Invalid, Pending};
 use crate::layout::{self, ROWS, SHADOWS};
-use crate::limits::{GROUPS_MAX, PAGE_ROWS_BYTES, PAGE_ROWS_MAX};
+use crate::limits::{ANY_OF_VALUES_MAX, GROUPS_MAX, PAGE_ROWS_BYTES, PAGE_ROWS_MAX};
 use crate::merge::Merge;
 use crate::row::Row;
 use crate::schema::{Index, Schema, field};
@@ -239,9 +239,10 @@ impl<'a, S: CallStore> Table<'a, S> {
         by: Selection,
         reverse: bool,
     ) -> Result<Selected<'a>, S::Error> {
-        let all = by.spans(self.shape(), index)?;
         // A few values can have many combinations.
-        self.store.charge(by.combination_count().saturating_sub(1) * by.equal.len())?;
+        let combinations = by.combination_count().min(ANY_OF_VALUES_MAX);
+        self.store.charge(combinations.saturating_sub(1) * by.equal.len())?;
+        let all = by.spans(self.shape(), index)?;
         let mut prefix = vec![];
         if !all.is_empty() {
             prefix = self.registered_prefix(index, &by, &all)?;

@@ -132,7 +132,7 @@
 
 /**
  * Any of several values for a field of a table, like SQL's `IN`. The rows are merged in the order
- * of the fields that follow. A selection may have up to 1,000 combinations of values.
+ * of the fields that follow. A selection may have up to 10,000 combinations of values.
  *
  * @template T
  * @typedef {{ in: readonly NonNullable<T>[] }} AnyOf

@@ -203,7 +203,7 @@ export type Range<T> = {
 };
 /**
  * Any of several values for a field of a table, like SQL's `IN`. The rows are merged in the order
- * of the fields that follow. A selection may have up to 1,000 combinations of values.
+ * of the fields that follow. A selection may have up to 10,000 combinations of values.
  */
 export type AnyOf<T> = {
     in: readonly NonNullable<T>[];

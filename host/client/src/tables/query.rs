@@ -75,7 +75,7 @@ pub(super) struct Entries {
 }
 
 /// Returns a condition that matches any of several values, like SQL's `IN`. The rows are merged in
-/// the order of the fields that follow. A selection may have 1,000 combinations of values.
+/// the order of the fields that follow. A selection may have 10,000 combinations of values.
 ///
 /// ```
 /// use aspen_client::tables::{Query, any_of};

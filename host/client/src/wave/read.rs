@@ -80,6 +80,10 @@ fn convert(ty: &Type, node: &Node, src: &str) -> Result<Val, String> {
             let nodes = types.iter().zip(nodes.ok_or_else(mismatch)?);
             Val::Tuple(nodes.enumerate().map(element).collect::<Result<_, _>>()?)
         }
+        // WAVE writes an empty record as `{:}`, and reads `{}` as flags.
+        Type::Record(fields) if node.as_flags(src).is_ok_and(|mut it| it.next().is_none()) => {
+            record(fields, &[], src)?
+        }
         Type::Record(fields) => {
             record(fields, &Vec::from_iter(node.as_record(src).map_err(invalid)?), src)?
         }

@@ -12,7 +12,7 @@ use crate::access::table_tag;
 use crate::key::Pattern;
 use crate::limits::{
     CALL_COMMIT_BYTES_MAX, CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX,
-    CALL_WRITES_MAX, TXN_BYTES_MAX, VAL_NODES_MAX, VALS_BYTES_MAX,
+    CALL_SCANNED_KEYS_MAX, CALL_WRITES_MAX, TXN_BYTES_MAX, VAL_NODES_MAX, VALS_BYTES_MAX,
 };
 use crate::placement::{TABLE_PREFIX, table_name};
 
@@ -121,8 +121,9 @@ impl fmt::Display for GuestFault {
             Self::TooManyReads => write!(
                 f,
                 "exceeded the limits of a cross-shard call: {CALL_READS_MAX} reads, \
-                 {CALL_READ_KEYS_BYTES_MAX} bytes of keys ({CALL_COMMIT_BYTES_MAX} together with \
-                 its writes) and {CALL_READ_BYTES_MAX} of records"
+                 {CALL_SCANNED_KEYS_MAX} scanned keys, {CALL_READ_KEYS_BYTES_MAX} bytes of keys \
+                 ({CALL_COMMIT_BYTES_MAX} together with its writes) and {CALL_READ_BYTES_MAX} of \
+                 records; use a cursor instead of an offset, and a declared count"
             ),
             Self::OtherTag { keys } => write!(
                 f,

@@ -34,11 +34,10 @@ pub fn range_tag(range: &KeyRange) -> Option<&[u8]> {
     }
     let open = range.start.iter().position(|byte| *byte == b'{')?;
     let close = open + 1 + range.start[open + 1..].iter().position(|byte| *byte == b'}')?;
-    let behind = KeyRange::prefix(range.start.slice(..=close));
-    let is_inside = match (&range.end, &behind.end) {
-        (Some(end), Some(last)) => end <= last,
-        (_, None) => true,
-        (None, Some(_)) => false,
+    // The first key after all those with this start has `~`, the successor of `}`, in its place.
+    let is_inside = match range.end.as_deref()?.split_at_checked(close) {
+        Some((before, rest)) if *before == range.start[..close] => rest <= b"~".as_slice(),
+        _ => range.end.as_deref()? < &range.start[..close],
     };
     (is_inside && close > open + 1).then(|| &range.start[open + 1..close])
 }

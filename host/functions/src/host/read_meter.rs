@@ -6,13 +6,17 @@
 use std::cell::Cell;
 
 use aspen_core::key::{Key, KeyRange};
-use aspen_core::limits::{CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX};
+use aspen_core::limits::{
+    CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX, CALL_SCANNED_KEYS_MAX,
+};
 use aspen_core::view::{Components, HostError, Record, View};
 
 /// The reads of one call.
 #[derive(Default)]
 pub(crate) struct ReadMeter {
+    /// Gets and scans.
     reads: Cell<usize>,
+    scanned_keys: Cell<usize>,
     key_bytes: Cell<usize>,
     record_bytes: Cell<usize>,
 }
@@ -32,6 +36,7 @@ impl ReadMeter {
     /// True if the reads exceed the limits of a call that may cross shards.
     pub(super) fn is_exceeded(&self) -> bool {
         self.reads.get() > CALL_READS_MAX
+            || self.scanned_keys.get() > CALL_SCANNED_KEYS_MAX
             || self.key_bytes.get() > CALL_READ_KEYS_BYTES_MAX
             || self.record_bytes.get() > CALL_READ_BYTES_MAX
     }
@@ -43,6 +48,15 @@ impl ReadMeter {
 
     fn count(&self, key_bytes: usize, record_bytes: usize) {
         self.reads.update(|reads| reads + 1);
+        self.count_bytes(key_bytes, record_bytes);
+    }
+
+    fn count_scanned(&self, key_bytes: usize, record_bytes: usize) {
+        self.scanned_keys.update(|keys| keys + 1);
+        self.count_bytes(key_bytes, record_bytes);
+    }
+
+    fn count_bytes(&self, key_bytes: usize, record_bytes: usize) {
         self.key_bytes.update(|bytes| bytes + key_bytes);
         self.record_bytes.update(|bytes| bytes + record_bytes);
     }
@@ -78,7 +92,7 @@ impl View for MeteredView<'_> {
             let bytes = key.len() + record.value.as_bytes().len();
             let continues = visit(key, record);
             // The key at which a scan stops becomes a bound of the range to validate.
-            self.meter.count(if continues { 0 } else { key.len() }, bytes);
+            self.meter.count_scanned(if continues { 0 } else { key.len() }, bytes);
             continues
         })
     }
@@ -91,7 +105,7 @@ impl View for MeteredView<'_> {
     ) -> Result<(), HostError> {
         self.inner.scan_keys(range, reverse, &mut |key| {
             let continues = visit(key);
-            self.meter.count(if continues { 0 } else { key.len() }, key.len());
+            self.meter.count_scanned(if continues { 0 } else { key.len() }, key.len());
             continues
         })
     }

@@ -332,7 +332,14 @@ impl BufferedState {
     fn overlay(&self) -> Result<OverlayView<'_>, HostError> {
         let db = Some(self.file()?);
         let owned = self.progress.header.ownership();
-        Ok(OverlayView { batch: Some(&self.batch), memtables: &self.below, cache: None, db, owned })
+        Ok(OverlayView {
+            batch: Some(&self.batch),
+            memtables: &self.below,
+            cache: None,
+            db,
+            file_applied: None,
+            owned,
+        })
     }
 }
 
@@ -392,8 +399,14 @@ impl Components for BufferedState {
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError> {
         // Starting a read of the file costs more than most calls.
         let batch = Some(&self.batch);
-        let memory =
-            OverlayView { batch, memtables: &self.below, cache: None, db: None, owned: None };
+        let memory = OverlayView {
+            batch,
+            memtables: &self.below,
+            cache: None,
+            db: None,
+            file_applied: None,
+            owned: None,
+        };
         memory.alias(name).or_else(|_| self.overlay()?.alias(name))
     }
 

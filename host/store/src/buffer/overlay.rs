@@ -16,6 +16,7 @@ use aspen_core::view::{Alias, Components, HostError, Record, View, clamped_slice
 use bytes::Bytes;
 use rusqlite::Connection;
 
+use super::cached_file::CachedFile;
 use crate::memtable::{Memtable, Memtables, RecordCache, merge, successor};
 use crate::state::SqliteView;
 
@@ -33,6 +34,8 @@ pub struct OverlayView<'a> {
     /// A connection with an open read transaction. If it is `None`, reads that need the state file
     /// fail.
     pub db: Option<&'a Connection>,
+    /// The index of the last entry that this transaction sees, if its reads may be cached.
+    pub file_applied: Option<u64>,
     /// The keys that scans may visit, during a reshard.
     pub owned: Option<Ownership>,
 }
@@ -46,7 +49,12 @@ struct Tombstones {
 
 /// What a scan reads with each key: the record, or nothing.
 trait Payload: Sized {
+    const HAS_RECORD: bool;
+
     fn of(record: &Record) -> Self;
+
+    /// Converts what [`CachedFile::scan`] passes.
+    fn of_cached(record: Option<Record>) -> Self;
 
     fn scan_file(
         file: SqliteView<'_>,
@@ -57,8 +65,14 @@ trait Payload: Sized {
 }
 
 impl Payload for Record {
+    const HAS_RECORD: bool = true;
+
     fn of(record: &Record) -> Self {
         record.clone()
+    }
+
+    fn of_cached(record: Option<Record>) -> Self {
+        record.expect("the scan has asked for records")
     }
 
     fn scan_file(
@@ -72,7 +86,11 @@ impl Payload for Record {
 }
 
 impl Payload for () {
+    const HAS_RECORD: bool = false;
+
     fn of(_: &Record) -> Self {}
+
+    fn of_cached(_: Option<Record>) -> Self {}
 
     fn scan_file(
         file: SqliteView<'_>,
@@ -99,6 +117,11 @@ impl Tombstones {
 impl<'a> OverlayView<'a> {
     fn file(&self) -> Result<SqliteView<'a>, HostError> {
         self.db.map(SqliteView).ok_or_else(|| HostError::new("reading", "data is not in memory"))
+    }
+
+    fn cached_file(&self) -> Option<CachedFile<'a>> {
+        let (cache, _) = self.cache?;
+        Some(CachedFile { file: SqliteView(self.db?), cache, applied: self.file_applied? })
     }
 
     /// Searches the memtables and the record cache. An inner `None` means that the key is absent.
@@ -152,7 +175,7 @@ impl<'a> OverlayView<'a> {
     ) -> Result<(), HostError> {
         let mut above = merge(self.newest_first(), range, reverse).peekable();
         let mut continues = true;
-        T::scan_file(self.file()?, range, reverse, &mut |key, record| {
+        let mut visit_stored = |key: &[u8], record: T| {
             let is_due = |above: &Key| {
                 if reverse { above.as_bytes() >= key } else { above.as_bytes() <= key }
             };
@@ -165,7 +188,13 @@ impl<'a> OverlayView<'a> {
             }
             continues = visit(key, Some(record));
             continues
-        })?;
+        };
+        match self.cached_file() {
+            Some(file) => file.scan(range, reverse, T::HAS_RECORD, &mut |key, record| {
+                visit_stored(key, T::of_cached(record))
+            })?,
+            None => T::scan_file(self.file()?, range, reverse, &mut visit_stored)?,
+        }
         while continues && let Some((key, record)) = above.next() {
             continues = visit(key.as_bytes(), record.as_ref().map(T::of));
         }
@@ -207,7 +236,13 @@ pub fn find<'a>(
 
 impl View for OverlayView<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        self.get_cached(key).map_or_else(|| self.file()?.get(key), Ok)
+        if let Some(record) = self.get_cached(key) {
+            return Ok(record);
+        }
+        match self.cached_file() {
+            Some(file) => file.get(key),
+            None => self.file()?.get(key),
+        }
     }
 
     fn scan(
@@ -359,6 +394,7 @@ mod tests {
                 batch: None,
                 memtables: &memtables,
                 cache: None,
+                file_applied: None,
                 db: Some(&db),
                 owned: None,
             };
@@ -385,7 +421,7 @@ mod tests {
             for (step, number, length, reverse) in steps {
                 let check = |batch, memtables, keys: &BTreeSet<u8>| {
                     let view =
-                        OverlayView { batch, memtables, cache: None, db: Some(&db), owned: None };
+                        OverlayView { batch, memtables, cache: None, db: Some(&db), file_applied: None, owned: None };
                     let range = number / 2..number + length;
                     let mut expected = Vec::from_iter(keys.range(range.clone()).copied());
                     if reverse { expected.reverse() }

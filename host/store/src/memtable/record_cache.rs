@@ -4,7 +4,7 @@
 //! updates the cache before its memtables are dropped. Apply and readers also cache the records
 //! that they read, if no flush can be writing their keys. A reader that does not find a key in its
 //! memtables can therefore use any cached record that is not newer than the revision being read.
-//! Caching never affects a result. Out of scope: absent keys and scans.
+//! Caching never affects a result. The cache also holds the scans of `buffer/cached_file.rs`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,6 +18,12 @@ use quick_cache::sync::Cache;
 
 /// Memory overhead of a record in the record cache, in addition to its key and value.
 const CACHED_RECORD_OVERHEAD_BYTES: usize = 160;
+
+/// The same for a scan, which has four more allocations.
+const CACHED_SCAN_OVERHEAD_BYTES: usize = 352;
+
+/// The bit that separates the scans of a state from its records.
+const SCANS: u64 = 1 << 63;
 
 #[cfg(not(madsim))]
 type KeyHasher = foldhash::quality::RandomState;
@@ -34,12 +40,62 @@ pub struct RecordCache {
 }
 
 struct SharedCache {
-    records: Cache<(u64, Key), Record, RecordBytes, KeyHasher>,
+    records: Cache<(u64, Key), Cached, RecordBytes, KeyHasher>,
     next_state: AtomicU64,
 }
 
 #[derive(Clone)]
+enum Cached {
+    Record(Record),
+    Scan(Arc<CachedScan>),
+}
+
+/// The first keys of a range in a state file.
+#[derive(Clone, Default)]
+pub(crate) struct CachedScan {
+    /// All keys, one after the other, and the end of each.
+    keys: Vec<u8>,
+    ends: Vec<u32>,
+    /// The record of each key, unless only the keys were read.
+    pub records: Vec<Record>,
+    value_bytes: usize,
+    /// True if the range has no further keys.
+    pub is_complete: bool,
+    /// True if the next record is too large to be added.
+    pub is_full: bool,
+}
+
+#[derive(Clone)]
 struct RecordBytes;
+
+impl CachedScan {
+    pub fn push(&mut self, key: &[u8], record: Option<Record>) {
+        self.keys.extend_from_slice(key);
+        self.ends.push(self.keys.len() as u32);
+        if let Some(record) = record {
+            self.value_bytes += record.value.as_bytes().len();
+            self.records.push(record);
+        }
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        (0..self.ends.len()).map(|at| self.key(at))
+    }
+
+    pub fn last_key(&self) -> Option<&[u8]> {
+        self.ends.len().checked_sub(1).map(|at| self.key(at))
+    }
+
+    /// Returns the memory of the keys and records.
+    pub fn bytes(&self) -> usize {
+        self.keys.len() + size_of_val(&*self.ends) + size_of_val(&*self.records) + self.value_bytes
+    }
+
+    fn key(&self, at: usize) -> &[u8] {
+        let start = at.checked_sub(1).map_or(0, |previous| self.ends[previous]);
+        &self.keys[start as usize..self.ends[at] as usize]
+    }
+}
 
 impl RecordCache {
     /// Creates a cache with a memory limit of `bytes`, shared by all shards.
@@ -78,11 +134,28 @@ impl RecordCache {
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<Record> {
-        self.shared.records.get(&(self.state, key.clone()))
+        match self.shared.records.get(&(self.state, key.clone()))? {
+            Cached::Record(record) => Some(record),
+            Cached::Scan(_) => None,
+        }
+    }
+
+    pub(crate) fn scan(&self, id: &Key) -> Option<Arc<CachedScan>> {
+        match self.shared.records.get(&(self.state | SCANS, id.clone()))? {
+            Cached::Scan(scan) => Some(scan),
+            Cached::Record(_) => None,
+        }
+    }
+
+    pub(crate) fn insert_scan(&self, id: Key, mut scan: CachedScan) {
+        scan.keys.shrink_to_fit();
+        scan.ends.shrink_to_fit();
+        scan.records.shrink_to_fit();
+        self.shared.records.insert((self.state | SCANS, id), Cached::Scan(scan.into()));
     }
 
     pub(crate) fn insert(&self, key: &Key, record: &Record) {
-        self.shared.records.insert((self.state, key.clone()), record.clone());
+        self.shared.records.insert((self.state, key.clone()), Cached::Record(record.clone()));
     }
 
     /// Returns false if a flush of this size would evict most of its own records from the cache.
@@ -119,9 +192,13 @@ impl fmt::Debug for RecordCache {
     }
 }
 
-impl Weighter<(u64, Key), Record> for RecordBytes {
-    fn weight(&self, (_, key): &(u64, Key), record: &Record) -> u64 {
-        (key.as_bytes().len() + record.value.as_bytes().len() + CACHED_RECORD_OVERHEAD_BYTES) as u64
+impl Weighter<(u64, Key), Cached> for RecordBytes {
+    fn weight(&self, (_, key): &(u64, Key), cached: &Cached) -> u64 {
+        let bytes = match cached {
+            Cached::Record(record) => record.value.as_bytes().len() + CACHED_RECORD_OVERHEAD_BYTES,
+            Cached::Scan(scan) => scan.bytes() + CACHED_SCAN_OVERHEAD_BYTES,
+        };
+        (key.as_bytes().len() + bytes) as u64
     }
 }
 

@@ -57,7 +57,7 @@ impl PinnedView {
         let transaction = self.transaction.lock();
         let transaction = transaction.as_ref().expect("the view has not been dropped");
         let batch = Some(&self.records).filter(|records| !records.is_empty());
-        let view = OverlayView { batch, ..transaction.view() };
+        let view = OverlayView { batch, ..transaction.caching_view() };
         self.shared.checked(read(&view, self.header))
     }
 

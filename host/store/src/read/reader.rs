@@ -55,7 +55,8 @@ impl StateReader {
     ) -> Result<R, HostError> {
         using_disk(self.shared.latency.is_slow(), || {
             let transaction = self.shared.begin_read()?;
-            let result = read(&transaction.view(), &transaction.memory.locks, transaction.header());
+            let result =
+                read(&transaction.caching_view(), &transaction.memory.locks, transaction.header());
             let result = self.shared.checked(result)?;
             self.shared.end_read(transaction).map(|()| result)
         })

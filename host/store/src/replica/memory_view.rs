@@ -33,6 +33,13 @@ impl MemoryView {
     pub fn view(&self) -> OverlayView<'_> {
         let cache = Some((&self.cache, self.header.revision));
         let owned = self.header.ownership();
-        OverlayView { batch: None, memtables: &self.memtables, cache, db: None, owned }
+        OverlayView {
+            batch: None,
+            memtables: &self.memtables,
+            cache,
+            db: None,
+            file_applied: None,
+            owned,
+        }
     }
 }

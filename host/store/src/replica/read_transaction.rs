@@ -20,6 +20,8 @@ pub struct ReadTransaction {
     /// The sequence number of the state file.
     number: u64,
     db: Connection,
+    /// The last entry in the state file.
+    reached: Option<LogId>,
     pub memory: MemoryView,
 }
 
@@ -30,7 +32,7 @@ impl ReadTransaction {
         live: &Mutex<LiveState>,
         kept: impl Fn(&StateFile) -> Option<Connection>,
     ) -> Result<Self, HostError> {
-        let (file, db, live) = loop {
+        let (file, db, reached, live) = loop {
             let before = live.lock();
             let file = before.file.clone();
             let flushed = before.flushed();
@@ -41,19 +43,24 @@ impl ReadTransaction {
             let error = match started {
                 // The WAL of a replaced file may have been deleted before the transaction began.
                 _ if live.file != file => continue,
-                Ok((db, reached)) if reached >= live.flushed() => break (file, db, live),
+                Ok((db, reached)) if reached >= live.flushed() => break (file, db, reached, live),
                 Ok((_, reached)) if reached >= flushed => continue,
                 Ok(_) => StateFileError::Content { what: "the last flush" },
                 Err(error) => error,
             };
             return Err(HostError::new("starting a read", error));
         };
-        Ok(Self { number: file.number, db, memory: MemoryView::new(&live) })
+        Ok(Self { number: file.number, db, reached, memory: MemoryView::new(&live) })
     }
 
     /// Returns the state as of the transaction.
     pub fn view(&self) -> OverlayView<'_> {
         OverlayView { db: Some(&self.db), ..self.memory.view() }
+    }
+
+    /// Like [`Self::view`], for reads that are likely to be repeated.
+    pub fn caching_view(&self) -> OverlayView<'_> {
+        OverlayView { file_applied: self.reached.map(|entry| entry.index), ..self.view() }
     }
 
     /// Returns the state header as of the transaction.

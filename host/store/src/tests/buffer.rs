@@ -406,7 +406,13 @@ proptest! {
             check(&state, &model, &range, limit);
             let read = |view: &dyn View, _| { check(view, &committed, &range, limit); Ok(()) };
             reader.read(read).unwrap();
-            readers.iter().for_each(|(old, model)| check(&old.view(), model, &range, limit));
+            for (old, model) in &readers {
+                check(&old.view(), model, &range, limit);
+                // The first check caches a part of the range, and the second extends it.
+                for limit in [limit / 2 + 1, limit, limit] {
+                    check(&old.caching_view(), model, &range, limit);
+                }
+            }
         }
     }
 }
