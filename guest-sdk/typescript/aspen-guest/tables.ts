@@ -150,7 +150,7 @@ export interface Index<Field> {
 
 /**
  * Several values for one field of a selection, like SQL's `IN`. The rows of all values are merged
- * in the order of the fields that follow. A selection may have up to 1,000 combinations of values.
+ * in the order of the fields that follow. A selection may have up to 10,000 combinations of values.
  */
 export interface AnyOf<Value> {
   in: readonly Value[];

@@ -2,7 +2,7 @@
 //!
 //! A list, a feed or a count makes many short scans, and searching the file costs more than reading
 //! their records. Like the row cache of RocksDB, this cache identifies an immutable state of the
-//! file, so a write invalidates nothing: it is in a memtable, and the next flush starts a new state.
+//! file, so a write invalidates nothing: it is in a memtable until a flush starts a new state.
 //!
 //! Guarantees the same results as [`SqliteView`]. Out of scope: the memtables (`overlay.rs`).
 

@@ -420,8 +420,14 @@ mod tests {
             let mut readers = vec![(Memtables::default(), keys.clone()); 3];
             for (step, number, length, reverse) in steps {
                 let check = |batch, memtables, keys: &BTreeSet<u8>| {
-                    let view =
-                        OverlayView { batch, memtables, cache: None, db: Some(&db), file_applied: None, owned: None };
+                    let view = OverlayView {
+                        batch,
+                        memtables,
+                        cache: None,
+                        db: Some(&db),
+                        file_applied: None,
+                        owned: None,
+                    };
                     let range = number / 2..number + length;
                     let mut expected = Vec::from_iter(keys.range(range.clone()).copied());
                     if reverse { expected.reverse() }
