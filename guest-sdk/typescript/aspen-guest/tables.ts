@@ -87,7 +87,7 @@ export function table<
       const by = [...tags, ...(options.count ?? options.by ?? [])] as string[];
       const aggregate = source.aggregate(by, options.sum as string | undefined);
       result[index] = (...equal: unknown[]) =>
-        new Groups(queryOf(source, stored, equal), aggregate);
+        new Groups(aggregate, [stored, withNulls(equal), null, null]);
     } else {
       result[index] = (...equal: unknown[]) => new Select(queryOf(source, stored, equal));
     }
@@ -303,7 +303,8 @@ export class Select<Row, Field = never> {
 
   /** Selects the rows in which the next field is within bounds. */
   range(bounds: Bounds<Field>): Select<Row> {
-    return new Select(bounded(this.#query, bounds));
+    const [lower, upper] = rangeOf(bounds, this.#query.lower ?? this.#query.upper);
+    return new Select({ ...this.#query, lower, upper });
   }
 
   /** Reads only these fields of each row, which costs less fuel. */
@@ -392,45 +393,41 @@ export interface Group<Key, Sum> {
 
 /** A selection of the groups of a count or sum. Reading it scans the groups, not the rows. */
 export class Groups<Field = never, Sum = bigint, Key = unknown> {
-  readonly #query: Query;
   readonly #aggregate: Aggregate;
+  readonly #input: GroupsInput;
 
-  constructor(query: Query, aggregate: Aggregate) {
-    this.#query = query;
+  constructor(aggregate: Aggregate, input: GroupsInput) {
     this.#aggregate = aggregate;
+    this.#input = input;
   }
 
   /** Selects the groups in which the next field is within bounds. */
   range(bounds: Bounds<Field>): Groups<never, Sum, Key> {
-    return new Groups(bounded(this.#query, bounds), this.#aggregate);
+    const [index, equal, lower, upper] = this.#input;
+    return new Groups(this.#aggregate, [index, equal, ...rangeOf(bounds, lower ?? upper)]);
   }
 
   /** Returns the number of rows in the selected groups. */
   count(): number {
-    return this.#execute(TOTAL, COUNT_ONLY)[0];
+    return this.#aggregate.source.execute(TOTAL, this.#input, COUNT_ONLY)[0];
   }
 
   /** Returns the exact sum over the selected groups. Throws if the index is a count. */
   sum(): Sum {
-    const { toSum } = this.#aggregate;
-    if (!toSum) throw new TypeError(`${this.#query.index} is a count; declare it with sum instead`);
-    return toSum(this.#execute(TOTAL, COUNT_AND_SUM)[1]) as Sum;
+    const { source, toSum } = this.#aggregate;
+    if (!toSum) throw new TypeError(`${this.#input[0]} is a count; declare it with sum instead`);
+    return toSum(source.execute(TOTAL, this.#input, COUNT_AND_SUM)[1]) as Sum;
   }
 
   /** Returns the selected groups that have rows, in the order of the index: at most 10,000. */
   groups(): Group<Key, Sum>[] {
-    const { toSum, groups } = this.#aggregate;
-    const found = this.#execute(GROUPS, groups);
+    const { source, toSum, groups } = this.#aggregate;
+    const found = source.execute(GROUPS, this.#input, groups);
     for (const group of found) {
       group.count = Number(group.count);
       group.sum = toSum?.(group.sum);
     }
     return found;
-  }
-
-  #execute(operation: number, output: Layout): any[] {
-    const { source, index, equal, lower, upper } = this.#query;
-    return source.execute(operation, [index, equal, lower, upper], output);
   }
 }
 
@@ -526,9 +523,13 @@ interface Query {
 
 /** How the outputs of a count or sum are read. */
 interface Aggregate {
+  source: Source;
   toSum: ((digits: any) => unknown) | undefined;
   groups: Layout;
 }
+
+/** The input of a total. A page often has one per row, and an array costs less than a query. */
+type GroupsInput = [index: string, equal: unknown[], lower: Bound, upper: Bound];
 
 /** The layouts of the outputs that have several rows. */
 interface ListLayouts {
@@ -613,6 +614,7 @@ class Source {
     ];
     const sum = summed && requiredOf(members[this.positions([summed])[0]!]!.type!);
     return {
+      source: this,
       toSum: sum ? (sum.kind === 'decimal' ? String : BigInt) : undefined,
       groups: native.compile(typeOf('list', { kind: 'row', members: parts })),
     };
@@ -832,16 +834,22 @@ function checkedCount(count: number, name: string): number {
   return count;
 }
 
-function queryOf(source: Source, index: string | null, equal: unknown[]): Query {
+function withNulls(equal: unknown[]): unknown[] {
   for (let at = 0; at < equal.length; at += 1) equal[at] ??= null;
+  return equal;
+}
+
+function queryOf(source: Source, index: string | null, values: unknown[]): Query {
+  const equal = withNulls(values);
   const limit = Infinity;
   return { source, index, equal, lower: null, upper: null, reverse: false, skip: 0, limit };
 }
 
-function bounded(query: Query, { gt, gte, lt, lte, ...unknown }: Bounds<unknown>): Query {
+function rangeOf(bounds: Bounds<unknown>, earlier: Bound): [lower: Bound, upper: Bound] {
+  const { gt, gte, lt, lte, ...unknown } = bounds;
   for (const name in unknown) throw new TypeError(`unknown bound ${name}; use gt, gte, lt or lte`);
-  if (query.lower || query.upper) throw new TypeError('the selection already has a range');
-  return { ...query, lower: bound(gt, gte), upper: bound(lt, lte) };
+  if (earlier) throw new TypeError('the selection already has a range');
+  return [bound(gt, gte), bound(lt, lte)];
 }
 
 function bound(exclusive: unknown, inclusive: unknown): Bound {

@@ -68,18 +68,18 @@ test('dates, long decimals and enums keep their order', async () => {
   const shard = new Harness();
   const found = await run(shard, ({ debts }) => {
     const amount = '12345678901234567890123456.78';
-    debts.insert({ account: 1, amount, due: '9999-12-31', priority: 'high' });
-    debts.insert({ account: 1, amount: '0.01', due: '0001-01-01', priority: 'low' });
+    debts.insert({ account: 'f', amount, due: '9999-12-31', priority: 'high' });
+    debts.insert({ account: 'f', amount: '0.01', due: '0001-01-01', priority: 'low' });
     return [
-      Array.from(debts.byDue(1), (debt) => debt.due),
-      Array.from(debts.byPriority(1), (debt) => debt.priority),
-      debts.owed(1).sum(),
+      Array.from(debts.byDue('f'), (debt) => debt.due),
+      Array.from(debts.byPriority('f'), (debt) => debt.priority),
+      debts.owed('f').sum(),
     ];
   });
   const sum = '12345678901234567890123456.79';
   assert.deepEqual(found, [['9999-12-31', '0001-01-01'], ['low', 'high'], sum]);
   const invalid = run(shard, ({ debts }) =>
-    debts.insert({ account: 1, amount: '1', due: '2030-02-30', priority: 'low' }),
+    debts.insert({ account: 'f', amount: '1', due: '2030-02-30', priority: 'low' }),
   );
   await assert.rejects(invalid, /due: expected a date/);
 });

@@ -41,7 +41,12 @@ export const samples = table('sample', {
 });
 
 export const debts = table('debt', {
-  fields: { account: t.u8, amount: t.decimal(28, 2), due: t.date, priority: t.enum('low', 'high') },
+  fields: {
+    account: t.string,
+    amount: t.decimal(28, 2),
+    due: t.date,
+    priority: t.enum('low', 'high'),
+  },
   tag: 'account',
   key: ['amount'],
   indexes: {
