@@ -79,7 +79,7 @@ pub mod forms {
 
     #[export(tag = "days", read_only)]
     pub fn next_day(day: Date) -> Date {
-        day.succ_opt().unwrap()
+        day.succ_opt().unwrap_or(day)
     }
 
     /// Reads every field of every row.

@@ -43,7 +43,8 @@ impl Operator {
             join_all((0..COLD).map(async |number| {
                 let key = format!("key/cold/{number}");
                 insist("a put", || application.put(&key)).await;
-                insist("an upsert", || application.rows().upsert(COLD_ID_MIN + number)).await;
+                let rows = application.rows();
+                insist("an upsert", || rows.upsert(COLD_ID_MIN + number)).await;
             }))
             .await;
         };
