@@ -11,7 +11,15 @@ from uuid import UUID
 import aspen
 from aspen import Group, Range, Total, any_of, errors
 
-from tables import AsyncClassTable, ClassRow_, ClassTable, MovingTable, SampleRow, SampleTable
+from tables import (
+    AsyncClassTable,
+    ClassAt,
+    ClassRow_,
+    ClassTable,
+    MovingTable,
+    SampleRow,
+    SampleTable,
+)
 
 TICKET = os.environ["ASPEN_CONNECT"]
 
@@ -75,7 +83,8 @@ class Tables(unittest.TestCase):
     def test_selection_is_merged_skipped_counted_and_grouped(self) -> None:
         table = ClassTable(self.client)
         self.assertEqual(ids(table.scan(any_of([7, -1]), any_of([9, 3, 500]))), [3, 9])
-        both = table.get_(-1, any_of(["2nd", 'it\'s "x"']), limit=3)
+        cases: list[ClassAt] = ["2nd", 'it\'s "x"']
+        both = table.get_(-1, any_of(cases), limit=3)
         self.assertEqual(ids(both), [0, 1, 2])
         self.assertEqual(ids(table.get_(-1, "2nd", skip=200, limit=2)), [201, 202])
         self.assertEqual((table.count(), table.get__count(-1, "2nd")), (300, 299))

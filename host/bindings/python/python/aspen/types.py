@@ -126,7 +126,7 @@ class AnyOf(Generic[T]):
 def any_of(values: Iterable[T]) -> AnyOf[T]:
     """Matches any of several values in a selection, like SQL's ``IN``.
 
-    The rows are merged in the order of the fields that follow. A selection may have up to 1,000
+    The rows are merged in the order of the fields that follow. A selection may have up to 10,000
     combinations of values.
     """
     # Iterating over a single value would yield its characters.
