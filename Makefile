@@ -30,7 +30,7 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .NOTPARALLEL:
 .PHONY: help demo test sim test-system setup test-all engine golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
-  bench-forum bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
+  bench-forum bench-pools bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
   bench-analytics bench-languages test-arm system-build system-tools guest-toolchain
 
 help:
@@ -147,6 +147,11 @@ bench-languages: guest-toolchain
 bench-forum: guest-toolchain
 	cargo build --release --locked --workspace --bin aspen --lib
 	python3 benches/suite forum $(ARGS)
+
+##   bench-pools  compare with PostgreSQL at equal connections; BASE=REVISION compares too
+bench-pools: guest-toolchain
+	cargo build --release --locked --workspace --bin aspen --bin aspen-load
+	python3 benches/suite pools $(if $(BASE),--base $(BASE)) $(ARGS)
 
 ##   bench-tpcc   compare with PostgreSQL on examples/tpcc, and write docs/tpcc.md
 ##   bench-transfers  the same for cross-shard transfers, and docs/transfers.md

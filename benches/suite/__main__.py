@@ -18,6 +18,7 @@ import growth
 import languages
 import pages
 import peers
+import pools
 import revisions
 import scale
 import scaling
@@ -121,6 +122,15 @@ def parse():
     ).add_argument(
         "shards", nargs="*", type=positive(int), metavar="SHARDS", help="1 and 4 by default")
     command(
+        "pools", "compare Aspen with PostgreSQL at equal connections, on real and emulated cores",
+        data, rounds[0], *comparison,
+        ("--seconds", positive(float), 1, "duration of a measurement; TPC-C takes three times that"),
+        ("--aspen", path, ROOT / "target/release/aspen", "the server"),
+        ("--load", path, ROOT / "target/release/aspen-load", "Aspen's load generator"),
+        ("--base", str, None, "the Git revision to compare with"),
+    ).add_argument(
+        "parts", nargs="*", metavar="PART", help=f"{', '.join(pools.PARTS)}; all by default")
+    command(
         "scale", "measure three nodes that have more data than memory", *common,
         ("--keys", positive(int), 20_000_000, "number of keys"),
         ("--memory", positive(int), 2048, "each node's memory in MiB, including the page cache"),
@@ -200,7 +210,7 @@ def main():
     options = parse()
     actions = {
         "run": revisions.compare, "languages": languages.compare, "forum": forum.compare,
-        "train": train.train,
+        "pools": pools.compare, "train": train.train,
     }
     if action := actions.get(options.command):
         with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:

@@ -26,10 +26,14 @@ class Store(Servers):
     def environment(self):
         return os.environ
 
-    def load(self, command, **options):
+    def command(self, command, **options):
         words = [self.generator(), command, "--connect", self.address(), "--keys", self.keys]
         for name, value in options.items():
             words += ["--" + name.replace("_", "-"), value]
+        return words
+
+    def load(self, command, **options):
+        words = self.command(command, **options)
         result = json.loads(run(*words, stderr=None, env=self.environment()))
         self.check_running()
         if "rate" in result and "checksum" in result:
@@ -54,6 +58,8 @@ def expect(what, found, wanted):
 class Aspen(Store):
     NAME = "Aspen"
     CLIENTS = [(256, 1), (256, 4)]
+    # Further arguments of `aspen node`.
+    node_options = ()
 
     def start(self, shards=None, cgroups=None):
         """Uses the server's default if `shards` is None."""
@@ -70,6 +76,7 @@ class Aspen(Store):
 
     def start_node(self, node, *words):
         enter = self.cgroups[node].enter if self.cgroups else None
+        words = (*words, *self.node_options)
         self.spawn(node, self.options.aspen, "node", "--data", node, *words, preexec_fn=enter)
         self.wait(f"node {node}", lambda: f"ready {node}/" in self.output(node), 1800)
 

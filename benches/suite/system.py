@@ -50,6 +50,8 @@ class Servers(contextlib.AbstractContextManager):
     def __init__(self, directory):
         directory.mkdir()
         self.directory, self.processes = directory, {}
+        # Added to the environment of each process.
+        self.variables = {}
 
     def __exit__(self, kind, *_):
         if kind is Failure:
@@ -61,6 +63,7 @@ class Servers(contextlib.AbstractContextManager):
         shutil.rmtree(self.directory)
 
     def spawn(self, node, *words, **options):
+        options["env"] = options.get("env", os.environ) | self.variables
         with open(self.directory / f"{node}.log", "w") as file:
             self.processes[node] = subprocess.Popen(
                 list(map(str, words)), cwd=self.directory, stdin=subprocess.DEVNULL, stdout=file,

@@ -23,6 +23,8 @@ TABLES = "warehouse district customer history new_order orders order_line item s
 
 class Aspen(stores.Aspen):
     CLIENTS = [(16, 1), (64, 1), (256, 1)]
+    # The source of the functions.
+    example = EXAMPLE
 
     def populate(self, files):
         """Starts and loads the store. Returns its version, its rows and their size on one node."""
@@ -52,7 +54,7 @@ class Aspen(stores.Aspen):
         return self.copy(files)
 
     def upload(self, files):
-        run(self.options.aspen, "build", EXAMPLE, "-o", files / "tpcc.wasm")
+        run(self.options.aspen, "build", self.example, "-o", files / "tpcc.wasm")
         self.cli("upload", files / "tpcc.wasm", "--name", "tpcc")
 
     def copy(self, files):

@@ -82,8 +82,13 @@ impl Store {
         set(&clock, now);
         let transport = Arc::new(Alone(identity.address));
         let states = path.to_path_buf();
-        let config =
-            NodeConfig { identity, states, timing, clock: clock.clone(), memory_bytes: None };
+        let config = NodeConfig {
+            identity,
+            states,
+            timing,
+            clock: clock.clone(),
+            options: Default::default(),
+        };
         let node = ShardedRaftNode::start(config, log, transport, functions).await.unwrap();
         let has_all = |shard| {
             let status = node.shard_status(shard).unwrap();

@@ -274,7 +274,6 @@ fn documents_on_data() -> Vec<Phrase> {
         ("in-flight requests per client, per shard | {}, and", vec![n(SESSION_WINDOW)]),
         ("an hour, and up to {} of them on each shard", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),
         ("limited to {} per shard by default", vec![bytes(CHANGE_LOG_BYTES_DEFAULT)]),
-        ("one shard per {} cores, from 1 to {}", vec![n(CORES_PER_SHARD), n(DEFAULT_SHARDS_MAX)]),
         ("unless you set `--shards` (1 to {})", vec![n(SHARDS_MAX)]),
         ("shards in the new cluster (1 to {})", vec![n(SHARDS_MAX)]),
         ("| shards | 1 to {}", vec![n(SHARDS_MAX)]),

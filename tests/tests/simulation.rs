@@ -59,6 +59,13 @@ const HOT_KEYS: &str = "--workload hotkeys --nodes 3 --shards 4 --loss 0";
 /// The arguments under which a coordinator's node lacks replicas of some shards.
 const REMOTE_HOT_KEYS: &str = "--workload hotkeys --nodes 5 --shards 6 --loss 0";
 
+/// The arguments under which the calls of a batch conflict with puts, with calls and with locks.
+const PARALLEL: &str = "--workload parallel --workload hotkeys --nodes 3 --loss 0";
+
+/// The arguments under which a deposed leader still has clients.
+const DEPOSED_LEADER: &str =
+    "--workload registers --nodes 3 --shards 1 --fault leaderisolated --fault partition";
+
 /// The arguments for the workload of idempotency keys.
 const IDEMPOTENCY: &str = "--workload idempotency --nodes 3 --shards 3 --loss 0.002";
 
@@ -395,6 +402,10 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::StaleCallReads | Bug::NoOverlay | Bug::IgnoreDependencies | Bug::UncheckedMembers => {
             "--workload hotkeys --shards 4"
         }
+        Bug::UnvalidatedSpeculation | Bug::PhantomSpeculation => PARALLEL,
+        Bug::SpeculatedRevision => PARALLEL,
+        Bug::SpeculationIgnoresLocks => HOT_KEYS,
+        Bug::LongLease | Bug::ConfirmOldLeader => DEPOSED_LEADER,
         Bug::OverlappingRuns => "--scenario overlap",
         Bug::NeverReserve | Bug::OvertakeWaiters | Bug::UnreservedClosure => HOT_KEYS,
         Bug::OldComponent => "--workload versions",
@@ -510,6 +521,14 @@ fn network_conditions(bug: Bug) -> &'static str {
         Bug::PinLog => SLOW_FOLLOWER,
         Bug::ForwardAsNode | Bug::ForwardHidesLoss => "--scenario hidden",
         _ => "",
+    }
+}
+
+/// In every run, some nodes apply serially and some in parallel. Odd seeds read by lease.
+#[test]
+fn simulation_parallel_apply_and_lease_reads_change_no_result() {
+    for args in [PARALLEL, DEPOSED_LEADER] {
+        Simulator::build().must_pass(&[args], SCENARIO_SEEDS);
     }
 }
 

@@ -59,7 +59,7 @@ pub use aliases::deployer_of;
 pub use catalog::blocking_job;
 pub use context::Context;
 pub use effect::AppliedEntry;
-pub use evaluate::{Resolved, resolve};
+pub use evaluate::{Evaluated, Resolved, evaluate_ahead, resolve};
 pub use idempotency::expired_keys;
 pub use query::{ReadTrace, dry_run, query};
 pub use scope::call_in_scope;
@@ -71,21 +71,24 @@ pub fn apply<S: State>(
     shard: ShardId,
     entry: &Entry,
 ) -> Result<AppliedEntry, HostError> {
+    apply_speculated(state, functions, shard, entry, &mut |_| None)
+}
+
+/// Like [`apply()`], for an entry whose call may have run already ([`evaluate_ahead`]). When the
+/// function is due to run, `speculated` gets the state. It may return only the result that the
+/// function would have on that state, and only if no lock blocks the call.
+pub fn apply_speculated<S: State>(
+    state: &mut S,
+    functions: &dyn Functions,
+    shard: ShardId,
+    entry: &Entry,
+    speculated: &mut dyn FnMut(&mut S) -> Option<Evaluated>,
+) -> Result<AppliedEntry, HostError> {
     install::check_runs(functions, state.header().profile)?;
     let header = advance_clock(state, entry);
     expire(state, shard, &header)?;
 
-    let context = Context {
-        shard,
-        router: header.router,
-        time: header.clock,
-        seed: entry.seed,
-        caller: entry.caller,
-        owner: entry.tenant.as_ref().map_or(Owner::ADMIN, |tenant| tenant.owner),
-        profile: header.profile,
-        quantum: entry.quantum,
-        priority: entry.stamp,
-    };
+    let context = Context::new(shard, &header, entry);
     let status = match &entry.request {
         Some(request) => state.resident().sessions.status(request, &entry.caller),
         None => RequestStatus::New,
@@ -93,14 +96,14 @@ pub fn apply<S: State>(
     let is_new = status == RequestStatus::New;
     let effect = match status {
         RequestStatus::Repeat(_) if is_injected(Bug::ForgetSessions) => {
-            run(state, functions, &context, entry)?
+            run(state, functions, &context, entry, speculated)?
         }
         RequestStatus::Repeat(outcome) => {
             return Ok(AppliedEntry { outcome, called: None });
         }
         RequestStatus::Expired => Refusal::SequenceExpired.into(),
         RequestStatus::NoSession => Refusal::SessionUnknown.into(),
-        RequestStatus::New => run(state, functions, &context, entry)?,
+        RequestStatus::New => run(state, functions, &context, entry, speculated)?,
     };
 
     // A retry gets the stored outcome if that is final, and otherwise runs again.
@@ -123,12 +126,17 @@ pub fn apply<S: State>(
     Ok(applied)
 }
 
+/// Returns the time at which an entry is applied, if the shard's clock is at `clock`. The clock
+/// never goes back, even if a new leader's clock is behind its predecessor's.
+pub fn entry_time(clock: Timestamp, entry: &Entry) -> Timestamp {
+    clock.max(entry.stamp).max(entry.command.follows().unwrap_or_default())
+}
+
 /// Advances the shard's clock to the entry's time, and returns the new header.
 fn advance_clock<S: State>(state: &mut S, entry: &Entry) -> Header {
     let mut header = state.header();
     let before = header.clock;
-    // The clock never goes back, even if a new leader's clock is behind its predecessor's.
-    header.clock = before.max(entry.stamp).max(entry.command.follows().unwrap_or_default());
+    header.clock = entry_time(before, entry);
     #[cfg(madsim)]
     if is_injected(Bug::LocalClockExpiry) {
         header.clock = crate::bug::local_clock();
@@ -180,6 +188,7 @@ fn run<S: State>(
     functions: &dyn Functions,
     context: &Context,
     entry: &Entry,
+    speculated: &mut dyn FnMut(&mut S) -> Option<Evaluated>,
 ) -> Result<Effect, HostError> {
     // This follows the session lookup. If a retry of an applied request were refused, the client
     // would send it to another shard, which would apply it again.
@@ -202,7 +211,7 @@ fn run<S: State>(
             Ok(()) => transact::run(state, context, transact, true),
             Err(refusal) => Ok(refusal.into()),
         },
-        Command::Call(call) => call::run(state, functions, context, call, None),
+        Command::Call(call) => call::run(state, functions, context, call, None, speculated),
         Command::UploadPart(part) => {
             Ok(uploads::part(state, context, uploader(entry), part)?.into())
         }

@@ -313,10 +313,22 @@ pub enum Bug {
     PinEmptyShard,
     /// A node refuses the reservations of transaction closures.
     UnreservedClosure,
+    /// A call that ran ahead of its turn commits, although another call has written a key it read.
+    UnvalidatedSpeculation,
+    /// A call that ran ahead of its turn commits, although a range that it scanned has changed.
+    PhantomSpeculation,
+    /// A call that ran ahead of its turn commits, although it saw a revision that it does not get.
+    SpeculatedRevision,
+    /// A call that ran ahead of its turn commits, although one of its keys is locked.
+    SpeculationIgnoresLocks,
+    /// A leader serves reads by a lease that outlasts the followers' promise not to vote.
+    LongLease,
+    /// A follower confirms a leader for a read, although it has voted for a later one.
+    ConfirmOldLeader,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 146] = [
+    pub const ALL: [Bug; 152] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -463,6 +475,12 @@ impl Bug {
         Bug::UncountedTimers,
         Bug::PinEmptyShard,
         Bug::UnreservedClosure,
+        Bug::UnvalidatedSpeculation,
+        Bug::PhantomSpeculation,
+        Bug::SpeculatedRevision,
+        Bug::SpeculationIgnoresLocks,
+        Bug::LongLease,
+        Bug::ConfirmOldLeader,
     ];
 
     /// Returns the name that the simulation's options use.

@@ -251,13 +251,9 @@ pub const IDEMPOTENCY_EXPIRE_MAX: usize = 256;
 /// Maximum number of shards per cluster.
 pub const SHARDS_MAX: u16 = 256;
 
-/// Number of a node's cores per shard of a new cluster. A shard applies entries on one core, and
-/// needs about three more for its requests, log and flushes. More shards only make smaller batches.
-pub const CORES_PER_SHARD: usize = 4;
-
-/// Maximum number of shards that a new cluster gets by default. Scans and cross-shard calls cost
-/// more with each shard, and a reshard can add more.
-pub const DEFAULT_SHARDS_MAX: u16 = 8;
+/// Number of shards of a new cluster. One shard uses all cores of its nodes, and needs no two-phase
+/// commit. More shards spread the data and the load over more nodes.
+pub const SHARDS_DEFAULT: u16 = 1;
 
 /// Maximum number of reads by a call that may cross shards: gets and scans. Each is validated in
 /// apply, which then takes about as long as the longest function call. Deleting a row with three

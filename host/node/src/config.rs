@@ -87,8 +87,20 @@ pub struct NodeConfig {
     pub states: PathBuf,
     pub timing: Timing,
     pub clock: Clock,
+    pub options: NodeOptions,
+}
+
+/// The settings in which the nodes of a cluster may differ. They apply to one run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NodeOptions {
     /// The memory budget that sizes the memtables and caches of all shards, or `None` for 512 MiB.
     pub memory_bytes: Option<u64>,
+    /// The number of threads that run a batch's calls in parallel, or `None` for one per core. It
+    /// is limited to [`APPLY_THREADS_MAX`](aspen_store::APPLY_THREADS_MAX). With 1, apply is serial.
+    pub apply_threads: Option<usize>,
+    /// If true, a leader serves linearizable reads by its lease, without asking a quorum. This is
+    /// safe only if no node's monotonic clock runs twice as fast as this node's.
+    pub lease_reads: bool,
 }
 
 /// The clock that timestamps the entries a node proposes. Nothing else reads it.
@@ -169,6 +181,8 @@ pub fn raft_config(timing: &Timing, shards: u16, cluster: u128) -> Result<Config
         // Raft learns that a follower's log has reverted only after that follower has recorded
         // the loss; see `peer/append.rs`.
         allow_log_reversion: Some(true),
+        // Lets a read learn the commit index without a message to Raft's task.
+        enable_local_lease_read: Some(true),
         ..Config::default()
     };
     config.validate().boxed().context(RaftSnafu { what: "invalid Raft timing configuration" })

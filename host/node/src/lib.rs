@@ -79,7 +79,7 @@ mod tests;
 
 pub use aspen_functions::WasmFunctions;
 pub use config::directory::{Directory, Identity, replace as replace_file, secret_file};
-pub use config::{Clock, NodeConfig, Timing};
+pub use config::{Clock, NodeConfig, NodeOptions, Timing};
 pub use error::{DirectoryError, NodeError};
 pub use limits::ROUND_TRIP_MAX;
 pub use node::{Embedded, open, open_sharded};

@@ -21,6 +21,7 @@ mod parts;
 mod propose;
 mod rate;
 mod read;
+mod read_quorum;
 mod read_rounds;
 mod reorder;
 mod service;

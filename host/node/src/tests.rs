@@ -166,7 +166,7 @@ async fn node_on(
     let log = aspen_store::Log::open(directory.join("log"), identity.store()).unwrap();
     let states = directory.into();
     let timing = Timing::default();
-    let config = NodeConfig { identity, states, timing, clock, memory_bytes: None };
+    let config = NodeConfig { identity, states, timing, clock, options: Default::default() };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
     ShardedRaftNode::start(config, log, transport, functions).await.unwrap()
 }

@@ -39,7 +39,9 @@ pub use info::{
     Holdings, LaggingShard, LeaseInfo, LeasePage, NodePaths, NodeStatus, ReplayedCall,
     ReplicaStatus, ReshardStatus, SpaceStatus, TimingStatus, ViewInfo,
 };
-pub use metrics::{JobHealth, MemoryUse, NodeActivity, NodeMetrics, RequestKind, RequestMetrics};
+pub use metrics::{
+    ApplyActivity, JobHealth, MemoryUse, NodeActivity, NodeMetrics, RequestKind, RequestMetrics,
+};
 pub use parameters::{
     ChangesFrom, ChangesRequest, Consistency, JoinProof, LiveCursor, LiveUpdate, PROTOCOL_VERSION,
     Query, ScanRequest, UNROUTED,

@@ -80,8 +80,8 @@ pub struct NodeActivity {
     /// Watch lag: the time by which the end of each page trailed the shard's entry time, in
     /// microseconds.
     pub watch_lag: Histogram,
-    /// The time that each replica has spent applying entries since it opened, in microseconds.
-    pub apply_micros: Vec<(ShardId, u64)>,
+    /// What each replica has done in apply since it opened.
+    pub apply: Vec<(ShardId, ApplyActivity)>,
     /// Each peer's replication lag in entries, over all shards that this node leads.
     pub peer_lag: Vec<(NodeId, u64)>,
     /// The keys that have recently caused the most conflicts. Each key's conflicts are counted from
@@ -91,6 +91,17 @@ pub struct NodeActivity {
     pub timers: TimerHealth,
     /// The schema change jobs, if this node runs them.
     pub jobs: JobHealth,
+}
+
+/// The work of one replica's apply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApplyActivity {
+    /// The time spent applying entries, in microseconds. Parallel calls count once.
+    pub micros: u64,
+    /// The calls that ran in parallel with others, and whose results were used.
+    pub parallel_calls: u64,
+    /// The calls that ran in parallel with others, and had to run again after a conflict.
+    pub repeated_calls: u64,
 }
 
 /// The state of the schema change jobs.

@@ -10,14 +10,14 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use aspen_core::ids::NodeId;
-use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
+use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT};
 use aspen_net::{BoxFuture, PeerAddr, Ticket};
 use aspen_node::{Directory, Timing, secret_file};
 use snafu::ensure;
 
 use crate::server::{
-    BoundServer, LayoutSnafu, MismatchSnafu, Server, ServerError, check_layout, default_shards,
-    random_cluster, same_shards, write_ticket,
+    BoundServer, LayoutSnafu, MismatchSnafu, Server, ServerError, check_layout, random_cluster,
+    same_shards, write_ticket,
 };
 
 /// Maximum number of nodes in a development cluster.
@@ -47,7 +47,7 @@ impl DevCluster {
             } else {
                 let factor = factor.unwrap_or(REPLICATION_FACTOR_DEFAULT);
                 let nodes = nodes.unwrap_or(1);
-                create(&dir, nodes, shards.unwrap_or_else(|| default_shards(nodes)), factor).await?
+                create(&dir, nodes, shards.unwrap_or(SHARDS_DEFAULT), factor).await?
             };
             let mut cluster = DevCluster { servers: vec![], ticket };
             // Stop any started nodes on failure, because a running node holds its port and files.

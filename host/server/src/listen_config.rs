@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use aspen_net::{Address, CongestionControl, HostName, Relay};
-use aspen_node::Identity;
+use aspen_node::{Identity, NodeOptions};
 
 /// The range from which a node picks a port if none is configured. A node keeps its port across
 /// restarts, so the range lies below the ephemeral ports (from 32768 on Linux, from 49152 in RFC
@@ -39,8 +39,7 @@ pub struct ListenConfig {
     pub relay: RelayChoice,
     /// Applies to this run only.
     pub congestion: CongestionControl,
-    /// See [`aspen_node::NodeConfig::memory_bytes`]. Applies to this run only.
-    pub memory_bytes: Option<u64>,
+    pub options: NodeOptions,
 }
 
 /// The relay that the user chose for a node.

@@ -206,14 +206,21 @@ impl Nodes {
         histograms(out, "snapshot_duration_seconds", help, snapshots)?;
         let help = "Watch lag, measured after each page of changes.";
         histograms(out, "watch_lag_seconds", help, each().map(|(of, it)| (of, &it.watch_lag)))?;
-        let applying = each().flat_map(|(of, it)| {
-            let labels = move |shard| with(of.clone(), "shard", shard_name(shard));
-            it.apply_micros
-                .iter()
-                .map(move |(shard, micros)| (labels(*shard), *micros as f64 / 1e6))
-        });
+        let mut replicas = vec![];
+        for (of, activity) in each() {
+            for (shard, apply) in &activity.apply {
+                replicas.push((with(of.clone(), "shard", shard_name(*shard)), apply));
+            }
+        }
         let help = "Time spent applying entries. A shard is saturated when its rate nears 1.";
-        counters(out, "replica_apply_seconds", help, applying)?;
+        let seconds = replicas.iter().map(|(of, apply)| (of.clone(), apply.micros as f64 / 1e6));
+        counters(out, "replica_apply_seconds", help, seconds)?;
+        let help = "Function calls that ran in parallel with others.";
+        let calls = replicas.iter().map(|(of, apply)| (of.clone(), apply.parallel_calls));
+        counters(out, "replica_parallel_calls", help, calls)?;
+        let help = "Function calls that ran in parallel, and then again because of a conflict.";
+        let calls = replicas.iter().map(|(of, apply)| (of.clone(), apply.repeated_calls));
+        counters(out, "replica_repeated_calls", help, calls)?;
         let mut gauge = |name, help, value: fn(&NodeActivity) -> f64| {
             gauges(out, name, help, each().map(|(of, it)| (of, value(it))))
         };

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use aspen_core::ids::NodeId;
-use aspen_core::limits::{CORES_PER_SHARD, DEFAULT_SHARDS_MAX, REPLICATION_FACTORS};
+use aspen_core::limits::REPLICATION_FACTORS;
 use aspen_core::placement::ShardRouter;
 use aspen_functions::{CodeCache, CompileCheck};
 use aspen_net::{
@@ -20,7 +20,8 @@ use aspen_net::{
 };
 use aspen_node::{Clock, Timing, WasmFunctions};
 use aspen_node::{
-    Directory, DirectoryError, Identity, NodeConfig, NodeError, NodeHandler, ShardedRaftNode,
+    Directory, DirectoryError, Identity, NodeConfig, NodeError, NodeHandler, NodeOptions,
+    ShardedRaftNode,
 };
 use snafu::{ResultExt, Snafu};
 
@@ -89,7 +90,7 @@ pub struct BoundServer {
     listen: Option<SocketAddr>,
     functions: aspen_functions::Options,
     is_restoring: bool,
-    memory_bytes: Option<u64>,
+    options: NodeOptions,
 }
 
 /// A serving node.
@@ -143,16 +144,8 @@ impl BoundServer {
         let cache = Some(CodeCache::for_node(directory.path()));
         let functions = aspen_functions::Options { cache, check, ..Default::default() };
         let is_restoring = false;
-        let memory_bytes = listen_config.memory_bytes;
-        Ok(BoundServer {
-            directory,
-            transport,
-            address,
-            listen,
-            functions,
-            is_restoring,
-            memory_bytes,
-        })
+        let options = listen_config.options;
+        Ok(BoundServer { directory, transport, address, listen, functions, is_restoring, options })
     }
 
     /// Creates the identity of `node` at this server's address.
@@ -203,15 +196,8 @@ impl BoundServer {
     }
 
     async fn start_node(self, timing: Timing) -> Result<Server, ServerError> {
-        let BoundServer {
-            directory,
-            transport,
-            address,
-            listen,
-            functions,
-            is_restoring,
-            memory_bytes,
-        } = self;
+        let BoundServer { directory, transport, address, listen, functions, is_restoring, options } =
+            self;
         let log =
             if is_restoring { directory.open_log_to_restore()? } else { directory.open_log()? };
         let known = directory.identity()?;
@@ -224,7 +210,7 @@ impl BoundServer {
         let clock = Clock::system();
         let is_moved = identity != known;
         let config =
-            NodeConfig { identity: identity.clone(), states: path, timing, clock, memory_bytes };
+            NodeConfig { identity: identity.clone(), states: path, timing, clock, options };
         let node = ShardedRaftNode::start(config, log, transport.clone(), functions).await?;
         let joined_at = known.peers.iter().find(|peer| peer.id == address.id).copied();
         let before = if is_moved { known.address } else { joined_at.unwrap_or(address) };
@@ -372,14 +358,6 @@ pub fn same_shards(dir: &Path, made: u16, wanted: Option<u16>) -> Result<(), Ser
         dir.display()
     );
     MismatchSnafu { reason }.fail()
-}
-
-/// Returns the shard count of a new cluster that has `nodes` nodes on a machine like this one. It
-/// respects a container's CPU limit.
-pub fn default_shards(nodes: u16) -> u16 {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let shards = cores / usize::from(nodes.max(1)) / CORES_PER_SHARD;
-    shards.clamp(1, DEFAULT_SHARDS_MAX.into()) as u16
 }
 
 /// Generates a random, unique cluster id.

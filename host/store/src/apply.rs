@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! openraft -- StateMachine -- ApplyRequest --> ApplyWorker -- batches --> memtables
+//!                                               |-- Speculation (calls, in parallel)
 //!                                               |-- Flusher (memtables to the file)
 //!                                               |-- Verifier (hash of the whole state)
 //! ```
@@ -13,6 +14,7 @@ mod batch;
 mod entry;
 mod prefetch;
 mod snapshot_builder;
+mod speculation;
 mod state_machine;
 mod verifier;
 mod worker;
@@ -20,6 +22,7 @@ mod worker_handle;
 
 pub use entry::apply_entry;
 pub use snapshot_builder::SnapshotBuilder;
+pub use speculation::{APPLY_THREADS_MAX, ApplyThreads};
 pub use state_machine::{Raft, StateConfig, StateMachine};
 #[cfg(test)]
-pub use worker::ApplyWorker;
+pub use {speculation::Policy, worker::ApplyWorker};

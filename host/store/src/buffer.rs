@@ -12,13 +12,17 @@
 mod buffered_state;
 mod cached_file;
 mod digests;
+mod file_source;
 mod flusher;
 mod live_state;
 mod overlay;
 mod read_latency;
+mod stored_records;
 
 pub use buffered_state::BufferedState;
+pub use file_source::FileSource;
 pub use flusher::{FileResult, Flusher};
 pub use live_state::{LiveState, Status};
-pub use overlay::OverlayView;
+pub use overlay::{OverlayView, find};
 pub use read_latency::ReadLatency;
+pub use stored_records::{Access, StoredRecords};

@@ -83,7 +83,9 @@ mod formats;
 #[cfg(test)]
 mod tests;
 
-pub use apply::{Raft, SnapshotBuilder, StateConfig, StateMachine};
+pub use apply::{
+    APPLY_THREADS_MAX, ApplyThreads, Raft, SnapshotBuilder, StateConfig, StateMachine,
+};
 pub use buffer::Status;
 pub use error::{Identity, StoreError, is_disk_full, is_io_error};
 #[cfg(madsim)]

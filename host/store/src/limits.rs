@@ -8,6 +8,9 @@ use std::time::Duration;
 
 // Threads.
 
+/// Minimum number of threads in the pool that runs calls ahead of their turn.
+pub const SPECULATION_THREADS: usize = 16;
+
 /// Stack size for apply and background function threads (66 MiB). Guest functions run on this
 /// stack, and `aspen-node` asserts that it is large enough.
 pub const APPLY_STACK_BYTES: usize = 66 << 20;

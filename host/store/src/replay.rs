@@ -89,7 +89,7 @@ impl Replay {
     ) -> io::Result<()> {
         let shard = self.file.owner.shard;
         let each = |_: &BufferedState, entry: &Entry, applied, _| each(entry.clone(), applied);
-        self.in_batch(|state| apply_entry(state, functions, shard, entry, each))
+        self.in_batch(|state| apply_entry(state, functions, shard, entry, None, each))
     }
 
     /// Like [`Self::apply`], for an entry that the caller created rather than read from the log.

@@ -5,6 +5,7 @@
 //! one place. Out of scope: the operations on them (`read`, `apply`). Start reading at `shared.rs`.
 
 mod call_recorder;
+mod lazy_file;
 mod memory_view;
 mod prefetch;
 mod read_transaction;
@@ -13,6 +14,7 @@ mod shared;
 mod verifications;
 
 pub use call_recorder::{ApplyObserver, CallOrigin, CallRecorder, CallRun};
+pub use lazy_file::LazyFile;
 pub use memory_view::MemoryView;
 pub use prefetch::prefetch;
 pub use read_transaction::ReadTransaction;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use aspen_core::ids::NodeId;
 use aspen_functions::WasmFunctions;
 use aspen_net::{PeerAddr, PeerId, Transport};
-use aspen_node::{Clock, Identity, NodeConfig, NodeHandler, ShardedRaftNode, Timing};
+use aspen_node::{Clock, Identity, NodeConfig, NodeHandler, NodeOptions, ShardedRaftNode, Timing};
 
 use super::addresses::{node_address, socket_of};
 use super::components::CODE;
@@ -33,6 +33,7 @@ pub struct Boot {
     pub disk: SimDisk,
     pub clock: Clock,
     pub timing: Timing,
+    pub seed: u64,
     pub leaks_clock: Arc<AtomicBool>,
     pub is_newer: Arc<AtomicBool>,
     pub network: Network,
@@ -73,7 +74,11 @@ impl Boot {
         let (states, clock) = (self.states.clone(), self.clock.clone());
         // Replicas must compute the same digests with a large, small or zero memory budget.
         let memory_bytes = Some([0, 512 << 20, 200 << 10][usize::from(self.number % 3)]);
-        let config = NodeConfig { identity, states, timing: self.timing, clock, memory_bytes };
+        // The same holds for serial and parallel apply. The seed varies which node has which.
+        let turn = (u64::from(self.number) + self.seed) % 3;
+        let apply_threads = Some([1, 2, 16][turn as usize]);
+        let options = NodeOptions { memory_bytes, apply_threads, lease_reads: self.seed % 2 == 1 };
+        let config = NodeConfig { identity, states, timing: self.timing, clock, options };
         let sockets: Arc<dyn Transport> = transport.clone();
         let node =
             ShardedRaftNode::start(config, log.clone(), sockets, functions).await.map_err(text)?;

@@ -109,6 +109,7 @@ impl SimCluster {
                 disk: SimDisk::new(plan.disk_bytes(), plan.segment_bytes()),
                 clock: Clock::system(),
                 timing: plan.node_timing(),
+                seed: plan.seed,
                 leaks_clock: Arc::default(),
                 is_newer: Arc::default(),
                 network: network.clone(),

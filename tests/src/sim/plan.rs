@@ -106,7 +106,7 @@ impl Plan {
             duplicates: [0.0, 0.01, 0.1][choices.below(3) as usize],
             latency,
             skew_ms: [0, 50, 3_000][choices.below(3) as usize],
-            workloads: some_of(&Workload::ALL[..Workload::ALL.len() - 14], 3, &mut choices),
+            workloads: some_of(&Workload::ALL[..Workload::ALL.len() - 15], 3, &mut choices),
             faults: some_of(&FaultKind::ALL, 5, &mut choices),
             reshards: false,
             calm: millis([400, 1_500][choices.below(2) as usize]),

@@ -1,7 +1,7 @@
 //! The kinds of client workloads.
 //!
 //! Reordering the kinds changes what a seed does, because the plan picks from [`Workload::ALL`] in
-//! order. The last 14 kinds are added to plans separately or on request. Out of scope: the
+//! order. The last 15 kinds are added to plans separately or on request. Out of scope: the
 //! implementations (`workloads.rs`).
 
 /// A kind of workload.
@@ -62,11 +62,13 @@ pub enum Workload {
     Idempotency,
     /// Concurrent single-shard and cross-shard transfers from one account; none may starve.
     HotKeys,
+    /// Bursts of calls and puts share a batch, and conflict when the calls run in parallel.
+    Parallel,
 }
 
 impl Workload {
     /// All workloads.
-    pub const ALL: [Workload; 27] = [
+    pub const ALL: [Workload; 28] = [
         Workload::Registers,
         Workload::Transactions,
         Workload::Bank,
@@ -94,5 +96,6 @@ impl Workload {
         Workload::Subscriptions,
         Workload::Idempotency,
         Workload::HotKeys,
+        Workload::Parallel,
     ];
 }

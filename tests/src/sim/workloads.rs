@@ -13,6 +13,7 @@ mod hot_keys;
 mod large;
 mod leases;
 mod lists;
+mod parallel;
 mod point_in_time;
 mod numbers;
 mod batches;
@@ -46,7 +47,7 @@ impl Workload {
             Workload::Versions => versions::prepare(client, site).await,
             Workload::Quotas => quotas::prepare(client).await,
             Workload::Batches => batches::prepare(client, site).await,
-            Workload::Stamps | Workload::Queries | Workload::Subscriptions => {
+            Workload::Stamps | Workload::Queries | Workload::Subscriptions | Workload::Parallel => {
                 stamps::prepare(client, site).await
             }
             Workload::Idempotency => idempotency::prepare(client, site).await,
@@ -83,6 +84,7 @@ impl Workload {
             Workload::Idempotency => idempotency::start(site),
             Workload::Tables => tables::start(site),
             Workload::HotKeys => hot_keys::start(site),
+            Workload::Parallel => parallel::start(site),
             Workload::Large => large::start(site),
             Workload::Watches => watches::start(site),
             Workload::Consumers => consumers::start(site),

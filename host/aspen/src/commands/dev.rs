@@ -24,8 +24,7 @@ pub struct Dev {
     /// Number of nodes in a new cluster (1 to 7) [default: 1]
     #[arg(long)]
     pub nodes: Option<u16>,
-    /// Number of shards in a new cluster (1 to 256) [default: one per four cores and node, from 1
-    /// to 8]
+    /// Number of shards in a new cluster (1 to 256) [default: 1]
     #[arg(long)]
     pub shards: Option<u16>,
     /// Replicas per shard in a new cluster (1, 3 or 5), limited by the node count [default: 3]

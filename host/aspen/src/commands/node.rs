@@ -8,9 +8,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use aspen_core::ids::{Name, NodeId};
-use aspen_core::limits::REPLICATION_FACTOR_DEFAULT;
+use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT};
 use aspen_net::{Address, CongestionControl, Relay, Ticket};
-use clap::Args;
+use aspen_node::NodeOptions;
+use aspen_store::APPLY_THREADS_MAX;
+use clap::{Args, value_parser};
 
 use crate::commands::cluster::metrics::{check_metrics_file, maintain_file};
 use crate::commands::common::connect::{limits, read_ticket};
@@ -25,7 +27,6 @@ use crate::commands::status::timing::round_trip;
 use crate::failure::Failure;
 use aspen_server::listen_config::{ListenConfig, RelayChoice, advertised};
 use aspen_server::server::Server;
-use aspen_server::server::default_shards;
 use aspen_server::{join, member};
 
 /// How long a node delays its `ready` line to record a new zone. Without a quorum, it continues in
@@ -76,6 +77,16 @@ pub struct Node {
     /// within it [default: half of the memory of the machine or container]
     #[arg(long, value_name = "SIZE", value_parser = memory_size)]
     pub memory: Option<u64>,
+    /// Number of threads that run function calls in parallel (1 to 16). Results do not depend on
+    /// it, and nodes may differ [default: one per core, at most 16]
+    #[arg(long, value_name = "COUNT")]
+    #[arg(value_parser = value_parser!(u8).range(1..=APPLY_THREADS_MAX as i64))]
+    pub apply_threads: Option<u8>,
+    /// As a leader, serve reads by a lease instead of asking a quorum. Reads can then be stale if
+    /// this machine's clock runs at less than half of another node's speed, or stops during a
+    /// suspend
+    #[arg(long)]
+    pub lease_reads: bool,
     /// Derive heartbeat and election timeouts from this round-trip time between nodes, such as
     /// 200ms [default: measured continuously]
     #[arg(long, value_name = "TIME", value_parser = round_trip)]
@@ -89,7 +100,7 @@ pub struct Node {
     #[arg(long, value_name = "NODE", requires = "join", value_parser = node_number)]
     pub replace: Option<u64>,
     /// Number of shards in a new cluster (1 to 256); `aspen cluster reshard` changes it later
-    /// [default: one per four cores, from 1 to 8]
+    /// [default: 1]
     #[arg(long, conflicts_with = "join")]
     pub shards: Option<u16>,
     /// Replicas per shard in a new cluster (1, 3 or 5), limited by the node count [default: 3]
@@ -106,13 +117,17 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     if let Some(file) = &options.metrics_file {
         check_metrics_file(file)?;
     }
-    let memory_bytes = Some(memory_budget(options.memory));
+    let node_options = NodeOptions {
+        memory_bytes: Some(memory_budget(options.memory)),
+        apply_threads: options.apply_threads.map(usize::from),
+        lease_reads: options.lease_reads,
+    };
     let listen_config = ListenConfig {
         listen: *listen,
         advertise: *advertise,
         relay: relay(options)?,
         congestion: options.congestion_control,
-        memory_bytes,
+        options: node_options,
     };
     let ticket = join.as_deref().map(read_ticket).transpose()?;
     let ticket = ticket.map(|ticket| match listen_config.relay {
@@ -129,7 +144,7 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
         let config = listen_config.clone();
         let started = match (init, &ticket) {
             (true, _) => {
-                let shards = shards.unwrap_or_else(|| default_shards(1));
+                let shards = shards.unwrap_or(SHARDS_DEFAULT);
                 let factor = replicas.unwrap_or(REPLICATION_FACTOR_DEFAULT);
                 join::init(data, config, shards, factor).await
             }
@@ -142,7 +157,7 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
     };
     let is_new = !data.join("node.json").exists();
     let started = if is_new { start().await } else { restart_with_retry(data, start).await };
-    serve_until_stopped(started?, options, ticket.as_ref(), memory_bytes).await
+    serve_until_stopped(started?, options, ticket.as_ref(), node_options).await
 }
 
 /// Reads `--relay` and `--relay-ca`.
@@ -162,7 +177,7 @@ async fn serve_until_stopped(
     mut server: Server,
     options: &Node,
     ticket: Option<&Ticket>,
-    memory_bytes: Option<u64>,
+    node_options: NodeOptions,
 ) -> Result<(), Failure> {
     let Node { data, metrics_file, slow, replace, .. } = options;
     let hints = ticket.map(Ticket::nodes).unwrap_or_default();
@@ -201,7 +216,7 @@ async fn serve_until_stopped(
         }
         let same = ListenConfig {
             congestion: options.congestion_control,
-            memory_bytes,
+            options: node_options,
             ..Default::default()
         };
         let restart = async || Ok(join::restart(data, same.clone(), None).await?);

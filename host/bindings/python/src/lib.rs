@@ -5,6 +5,7 @@
 //! operation outlives the interpreter, and that using a client inherited through a fork is an
 //! error.
 
+mod caller_runtime;
 mod greenlet;
 mod run;
 mod arguments;

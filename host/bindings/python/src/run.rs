@@ -7,9 +7,10 @@
 
 use std::future::Future;
 use std::mem;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use aspen_client::{Error, ErrorKind, spell_options};
@@ -19,6 +20,7 @@ use pyo3::prelude::*;
 use tokio_real::runtime::{Builder, Handle, Runtime};
 use tokio_real::task::AbortHandle;
 
+use crate::caller_runtime::CallerRuntime;
 use crate::greenlet::Greenlet;
 
 /// The event loop of an asyncio client; `None` for a blocking client.
@@ -113,42 +115,70 @@ impl<T> Drop for ProcessLocal<T> {
     }
 }
 
-/// The state of this process's async runtime.
+/// The state of this process's async runtimes.
 static THREADS: Mutex<Threads> = Mutex::new(Threads::None);
 
 enum Threads {
     None,
-    /// The runtime of the process with this id. It is unusable after a fork.
-    Running(u32, Runtime),
+    /// The runtimes of the process with this id. They are unusable after a fork.
+    Running(u32, Runtimes),
     /// The interpreter is exiting.
     Stopped,
 }
 
-/// Returns a handle to this process's runtime, starting it on first use.
-fn threads() -> PyResult<Handle> {
-    let mut threads = THREADS.lock();
-    if let Threads::Running(process, runtime) = &*threads
-        && *process == std::process::id()
-    {
-        return Ok(runtime.handle().clone());
+/// Each runtime starts on first use.
+#[derive(Default)]
+struct Runtimes {
+    asyncio: Option<Runtime>,
+    blocking: Option<CallerRuntime>,
+}
+
+impl Threads {
+    fn of_this_process(&mut self) -> Result<&mut Runtimes, Error> {
+        let process = std::process::id();
+        match self {
+            Threads::Running(owner, _) if *owner == process => {}
+            Threads::Stopped => {}
+            // The parent's threads do not exist here, so they cannot be joined.
+            _ => mem::forget(mem::replace(self, Threads::Running(process, Runtimes::default()))),
+        }
+        match self {
+            Threads::Running(_, runtimes) => Ok(runtimes),
+            _ => Err(Error::new(ErrorKind::Closed, "the interpreter is shutting down")),
+        }
     }
-    if matches!(*threads, Threads::Stopped) {
-        return Err(exception(Error::new(ErrorKind::Closed, "the interpreter is shutting down")));
+}
+
+/// Returns the runtime of asyncio clients.
+fn asyncio_runtime() -> PyResult<Handle> {
+    let mut threads = THREADS.lock();
+    let runtimes = threads.of_this_process().map_err(exception)?;
+    if let Some(runtime) = &runtimes.asyncio {
+        return Ok(runtime.handle().clone());
     }
     let runtime =
         Builder::new_multi_thread().worker_threads(2).enable_all().thread_name("aspen").build()?;
-    let handle = runtime.handle().clone();
-    // The parent's threads do not exist here, so they cannot be joined.
-    mem::forget(mem::replace(&mut *threads, Threads::Running(std::process::id(), runtime)));
-    Ok(handle)
+    Ok(runtimes.asyncio.insert(runtime).handle().clone())
 }
 
-/// Stops all operations before the interpreter exits. Called by `atexit`.
+/// Returns the runtime of blocking clients.
+fn blocking_runtime() -> PyResult<CallerRuntime> {
+    let mut threads = THREADS.lock();
+    let runtimes = threads.of_this_process().map_err(exception)?;
+    if let Some(runtime) = &runtimes.blocking {
+        return Ok(runtime.clone());
+    }
+    Ok(runtimes.blocking.insert(CallerRuntime::start()?).clone())
+}
+
+/// Stops the operations that call into the interpreter, before it exits. Called by `atexit`.
 #[pyfunction]
 pub fn shutdown(py: Python<'_>) {
     let before = mem::replace(&mut *THREADS.lock(), Threads::Stopped);
     match before {
-        Threads::Running(process, runtime) if process == std::process::id() => {
+        Threads::Running(process, Runtimes { asyncio: Some(runtime), .. })
+            if process == std::process::id() =>
+        {
             py.detach(|| runtime.shutdown_timeout(SHUTDOWN_TIMEOUT));
         }
         other => mem::forget(other),
@@ -158,7 +188,8 @@ pub fn shutdown(py: Python<'_>) {
 /// Counts the background tasks of this library. The tests use it to detect leaked operations.
 #[pyfunction]
 pub fn running_tasks() -> PyResult<usize> {
-    Ok(threads()?.metrics().num_alive_tasks())
+    let asyncio = asyncio_runtime()?.metrics().num_alive_tasks();
+    Ok(asyncio + blocking_runtime()?.handle().metrics().num_alive_tasks())
 }
 
 /// Runs `work`. Returns an asyncio future if given an event loop, and otherwise blocks and returns
@@ -170,7 +201,7 @@ where
     match event_loop {
         Some(event_loop) => {
             let running = event_loop.get().running(event_loop.py())?;
-            Completions::begin(&running, &threads()?, Box::pin(work))
+            Completions::begin(&running, &asyncio_runtime()?, Box::pin(work))
         }
         None => Python::attach(|py| match Greenlet::current(py, exception)? {
             Some(greenlet) => yield_for(&greenlet, py, Box::pin(work)),
@@ -183,7 +214,7 @@ where
 fn yield_for(greenlet: &Greenlet<'_>, py: Python<'_>, work: Work) -> Reply {
     let (sender, receiver) = mpsc::channel();
     let waker = greenlet.waker();
-    let task = threads()?.spawn(async move {
+    let task = blocking_runtime()?.spawn(async move {
         // Sending fails if the greenlet was killed or has timed out.
         let _ = sender.send(work.await);
         drop(waker);
@@ -201,24 +232,24 @@ pub fn block_on<T: Send + 'static>(
     py: Python<'_>,
     work: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> PyResult<T> {
-    let work: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(work);
-    let (sender, mut receiver) = mpsc::channel();
-    let task = threads()?.spawn(async move {
-        // Sending fails if a signal interrupted the caller, which drops the receiver.
-        let _ = sender.send(work.await);
-    });
-    loop {
-        let (back, done) = py.detach(move || {
-            let done = receiver.recv_timeout(SIGNAL_INTERVAL);
-            (receiver, done)
-        });
-        receiver = back;
-        match done {
-            Ok(done) => return done.map_err(exception),
-            Err(RecvTimeoutError::Timeout) => py.check_signals().inspect_err(|_| task.abort())?,
-            Err(RecvTimeoutError::Disconnected) => return Err(exception(interrupted())),
+    let mut work: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(work);
+    let runtime = blocking_runtime()?;
+    let error = loop {
+        let wait = AssertUnwindSafe(|| runtime.wait(&mut work, SIGNAL_INTERVAL));
+        match py.detach(|| catch_unwind(wait)) {
+            Ok(Some(done)) => return done.map_err(exception),
+            Ok(None) => {}
+            // The panic hook has reported the cause.
+            Err(_) => break exception(interrupted()),
         }
-    }
+        if let Err(signal) = py.check_signals() {
+            break signal;
+        }
+    };
+    // Canceling an operation may spawn a task that releases its resources.
+    let _context = runtime.handle().enter();
+    drop(work);
+    Err(error)
 }
 
 fn finish(py: Python<'_>, done: Result<Deferred, Error>) -> PyResult<Py<PyAny>> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
-use crate::apply::evaluate::evaluate;
+use crate::apply::evaluate::{Evaluated, evaluate};
 use crate::apply::timer_writes::check_share;
 use crate::apply::transact::check_grants;
 use crate::apply::writer::Writer;
@@ -28,22 +28,29 @@ pub struct Firing<'a> {
     pub done: WriteOp,
 }
 
-/// Runs one call for a client, or for the timer `by`.
+/// Runs one call for a client, or for the timer `by`. See [`super::apply_speculated`] for
+/// `speculated`.
 pub fn run<S: State>(
     state: &mut S,
     functions: &dyn Functions,
     context: &Context,
     call: &Call,
     by: Option<&Firing<'_>>,
+    speculated: &mut dyn FnMut(&mut S) -> Option<Evaluated>,
 ) -> Result<Effect, HostError> {
     if let Some(outcome) = check_preconditions(state, context, call)? {
         return Ok(outcome.into());
     }
 
     let revision = state.header().revision;
-    let locks = &state.resident().locks;
-    let authority = by.map(|timer| timer.authority);
-    let called = evaluate(state, locks, functions, context, revision.next(), call, authority)?;
+    let called = match speculated(state) {
+        Some(called) => Ok(called),
+        None => {
+            let locks = &state.resident().locks;
+            let authority = by.map(|timer| timer.authority);
+            evaluate(state, locks, functions, context, revision.next(), call, authority)?
+        }
+    };
     let (component, mut result) = match called {
         Ok(called) => called,
         Err(refusal) => return Ok(refusal.into()),

@@ -1,9 +1,11 @@
 //! [`Context`]: the environment in which an entry is applied.
 
+use crate::entry::Entry;
 use crate::ids::{Caller, Fuel, Owner, ProfileId, ShardId, Timestamp};
 use crate::key::Key;
 use crate::placement::ShardRouter;
 use crate::refusal::Refusal;
+use crate::state::Header;
 use crate::transaction::{Operation, Read, Transact, read_keys};
 
 /// The shard, timestamp and settings used to apply an entry.
@@ -29,6 +31,21 @@ pub struct Context {
 }
 
 impl Context {
+    /// Returns the context of an entry. The clock in `header` must be at the entry's time.
+    pub fn new(shard: ShardId, header: &Header, entry: &Entry) -> Context {
+        Context {
+            shard,
+            router: header.router,
+            time: header.clock,
+            seed: entry.seed,
+            caller: entry.caller,
+            owner: entry.owner(),
+            profile: header.profile,
+            quantum: entry.quantum,
+            priority: entry.stamp,
+        }
+    }
+
     /// Returns `WrongShard` if the transaction touches another shard.
     pub(crate) fn check_transact(&self, transact: &Transact) -> Result<(), Refusal> {
         let keys = transact.operations().filter_map(Operation::key);

@@ -18,8 +18,26 @@ use crate::state::Authority;
 use crate::two_phase::Locks;
 use crate::view::{Alias, HostError, View};
 
+/// The component that ran, and the result of the call.
+pub type Evaluated = (ComponentHash, CallResult);
+
+/// Runs a client's function as apply would if no key were locked, without changing the state.
+/// Returns `None` if the component is unknown.
+///
+/// # Errors
+/// Fails only on a local error.
+pub fn evaluate_ahead(
+    view: &dyn View,
+    functions: &dyn Functions,
+    context: &Context,
+    revision: Revision,
+    call: &Call,
+) -> Result<Option<Evaluated>, HostError> {
+    Ok(evaluate(view, &Locks::default(), functions, context, revision, call, None)?.ok())
+}
+
 /// Runs the function without changing the state. `revision` is the revision that its writes would
-/// be assigned. Returns the component that ran, and the result of the call.
+/// be assigned.
 pub(crate) fn evaluate(
     view: &dyn View,
     locks: &Locks,
@@ -28,7 +46,7 @@ pub(crate) fn evaluate(
     revision: Revision,
     call: &Call,
     authority: Option<&Authority>,
-) -> Result<Result<(ComponentHash, CallResult), Refusal>, HostError> {
+) -> Result<Result<Evaluated, Refusal>, HostError> {
     let Some(resolved) = resolve(view, &call.component, &call.key)? else {
         return Ok(Err(Refusal::ComponentUnknown));
     };

@@ -156,7 +156,7 @@ pub fn fire<S: State>(
     } else if let Some(scope) = &run.scope {
         let call = timer.call_in(scope.clone());
         let firing = Firing { authority: &timer.authority, done: after(Ok(CallEndKind::Returned)) };
-        effect = call::run(state, functions, context, &call, Some(&firing))?;
+        effect = call::run(state, functions, context, &call, Some(&firing), &mut |_| None)?;
         if let Some(called) = effect.called_mut() {
             called.timer = Some(Box::new((call, timer.caller)));
         }

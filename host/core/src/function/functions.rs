@@ -77,7 +77,8 @@ pub struct CallResult {
     pub is_new_instance: bool,
 }
 
-/// The parts of its context that a function read. A live query depends on them.
+/// The parts of its context that a function read. A live query depends on them, and so does a
+/// result that was computed ahead of the call's turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
     /// The caller's key, name or roles.
@@ -85,6 +86,8 @@ pub struct Observed {
     pub time: bool,
     /// The revisions of a record.
     pub revisions: bool,
+    /// The revision that the call's own writes will have.
+    pub own_revision: bool,
     /// True if the call was allowed to cross shards when it ended.
     pub cross_shard: bool,
 }

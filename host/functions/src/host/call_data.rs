@@ -214,6 +214,7 @@ impl CallData {
             return Err(GuestFault::RevisionUnknown.into());
         }
         self.has_read_revision = true;
+        self.observed.own_revision = true;
         self.revision.ok_or(CallStop::WrongPath)
     }
 
@@ -227,6 +228,7 @@ impl CallData {
     pub(crate) fn expose_revisions(&mut self) -> Result<(), CallStop> {
         self.observed.revisions = true;
         self.has_exposed_writes |= !self.observed.cross_shard && !self.overlay.is_empty();
+        self.observed.own_revision |= self.has_exposed_writes;
         self.check_reads()
     }
 

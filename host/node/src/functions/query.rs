@@ -81,11 +81,11 @@ pub async fn query_batch(
     let reporter = Reporter::new(node.functions().clone(), None);
     let reader = replica.reader.clone();
     let work = move |scheduler: &Scheduler| {
-        reader.read_with_locks(|view, locks, header| {
+        reader.read_lazily(|view, locks, header| {
             let mut done = Vec::with_capacity(runs.len());
             let mut spent = Duration::ZERO;
             let mut bytes = 0;
-            for (at, run) in runs {
+            for (at, run) in &runs {
                 if spent > LOG_WORK || bytes > BATCH_READ_BYTES {
                     break;
                 }
@@ -98,7 +98,7 @@ pub async fn query_batch(
                 }
                 let reply = respond(reply, false);
                 bytes += encoded_len(&reply);
-                done.push((at, run.call.function, reply, measured));
+                done.push((*at, run.call.function.clone(), reply, measured));
             }
             Ok(done)
         })
@@ -227,7 +227,7 @@ impl QueryRun {
         let reader = replica.reader.clone();
         let here = self.clone();
         let work = move |functions: &dyn Functions| {
-            reader.read_with_locks(|view, locks, header| here.on(functions, view, locks, header))
+            reader.read_lazily(|view, locks, header| here.on(functions, view, locks, header))
         };
         self.run(runner, replica, work).await
     }

@@ -12,7 +12,8 @@ use aspen_core::function::FunctionStatistics;
 use aspen_core::ids::{ComponentHash, Name, ShardId};
 use aspen_core::state::TimerHealth;
 use aspen_protocol::{
-    ClientUsage, ErrorReply, NodeActivity, NodeMetrics, Request, RequestKind, Response,
+    ApplyActivity, ClientUsage, ErrorReply, NodeActivity, NodeMetrics, Request, RequestKind,
+    Response,
 };
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -75,7 +76,12 @@ async fn activity(node: &LocalNode) -> NodeActivity {
         let (flushes, snapshots) = replica.reader.flush_and_snapshot_times();
         activity.flushes.add(&flushes);
         activity.snapshots.add(&snapshots);
-        activity.apply_micros.push((replica.id, replica.reader.apply_micros()));
+        let apply = ApplyActivity {
+            micros: replica.reader.apply_micros(),
+            parallel_calls: replica.reader.parallel_calls(),
+            repeated_calls: replica.reader.repeated_calls(),
+        };
+        activity.apply.push((replica.id, apply));
         if node.leads(replica.id) {
             let reader = replica.reader.clone();
             let now = replica.now();

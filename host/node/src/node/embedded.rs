@@ -88,8 +88,13 @@ async fn start(directory: Directory) -> Result<Embedded, NodeError> {
     let functions = Arc::new(WasmFunctions::new(functions).context(EngineSnafu)?);
     let timing = Timing::default();
     let states = directory.path().to_path_buf();
-    let config =
-        NodeConfig { identity, states, timing, clock: Clock::system(), memory_bytes: None };
+    let config = NodeConfig {
+        identity,
+        states,
+        timing,
+        clock: Clock::system(),
+        options: Default::default(),
+    };
     let node = ShardedRaftNode::start(config, log, Arc::new(NoNetwork(address)), functions).await?;
     let started = async {
         node.initialize(&[(node_id, address)]).await?;

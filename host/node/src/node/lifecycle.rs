@@ -20,7 +20,7 @@ use aspen_net::{BoxFuture, Handler, Origin, PeerAddr, PeerId, Purpose, SharedPoo
 use aspen_protocol::{
     ErrorReply, NodeMetrics, PROTOCOL_VERSION, ReplicaStatus, SpaceStatus, forward,
 };
-use aspen_store::{Log, MemoryBudget, Supervisor};
+use aspen_store::{ApplyThreads, Log, MemoryBudget, Supervisor};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
@@ -30,7 +30,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use crate::access::{AccessControl, audit};
 use crate::catalog::{self, CatalogContext, Installer};
 use crate::config::directory::Identity;
-use crate::config::{NodeConfig, Timing, raft_config};
+use crate::config::{NodeConfig, NodeOptions, Timing, raft_config};
 use crate::cross_shard::Attempts;
 use crate::error::{NodeError, PlacementSnafu, ShardsSnafu};
 use crate::functions::{Executor, FunctionRunner, Scheduler};
@@ -95,7 +95,8 @@ impl ShardedRaftNode {
         transport: Arc<dyn Transport>,
         functions: Arc<WasmFunctions>,
     ) -> Result<Arc<ShardedRaftNode>, NodeError> {
-        let NodeConfig { identity, states, timing, clock, memory_bytes } = config;
+        let NodeConfig { identity, states, timing, clock, options } = config;
+        let NodeOptions { memory_bytes, apply_threads, lease_reads } = options;
         let shards = identity.shards;
         let router = ShardRouter::new(shards).ok();
         let Some(router) = router else { return ShardsSnafu { shards }.fail() };
@@ -111,6 +112,8 @@ impl ShardedRaftNode {
             states,
             log,
             memory: memory_bytes.map(MemoryBudget::new).unwrap_or_default(),
+            threads: apply_threads.map(ApplyThreads::new).unwrap_or_default(),
+            lease_reads,
             log_bytes_max: timing.log_bytes,
             timing: Arc::new(NetworkTiming::new(&raft)),
             raft,

@@ -46,7 +46,7 @@ async fn dispatch(features: &Features, from: PeerId, body: Bytes) -> Result<Byte
         PeerMessage::Append(request) => reply(replica?.append(request).await?),
         PeerMessage::AppendNext(request) => reply(replica?.append_next(request).await?),
         PeerMessage::Applies { index } => reply(replica?.applies(index).await),
-        PeerMessage::ConfirmLeader(vote) => reply(replica?.confirms(vote).await),
+        PeerMessage::ConfirmLeader(vote) => reply(replica?.confirms(vote)),
         PeerMessage::Vote(request) => {
             reply_or_stopped(voter(replica?, request.last_log_id)?.vote(request).await)
         }

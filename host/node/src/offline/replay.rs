@@ -109,6 +109,7 @@ fn replay_here(data: &Path, shard: ShardId, index: u64) -> Result<Vec<ReplayRepo
         identity: identity.store(),
         purged: None,
         memory: Default::default(),
+        threads: Default::default(),
     };
     let replay = Replay::open(&from, config).context(ReplayStoreSnafu)?;
     let replayed = run(replay, log.shard(shard), shard, index);

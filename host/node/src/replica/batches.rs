@@ -1,14 +1,16 @@
 //! Combines concurrent proposals into one batch.
 //!
 //! ```text
-//! requests   a  b c d   e          a batch stays open while the previous one is in flight
-//! log        | a      | b c d  | e
+//! requests   a   b c d     e f
+//! log        | a     | b c d  |   | e f    a batch stays open until the previous one is committed,
+//! apply              | a          | b c d  and the one before that is applied
 //! ```
 //!
-//! This is group commit, triggered as in Nagle's algorithm (RFC 896). Guarantees that a batch is
-//! proposed immediately if the shard is idle or the batch is half full, that no batch waits longer
-//! than [`BATCH_WAIT`], and that each caller gets its own outcomes. Each batch has a dedicated
-//! task, because any caller may be canceled. Out of scope: batch encoding (`aspen_core::entry`).
+//! This is group commit, triggered as in Nagle's algorithm (RFC 896). The log writes one batch while
+//! apply runs another. Guarantees that a batch is proposed immediately if the shard is idle or the
+//! batch is half full, that no batch waits longer than [`BATCH_WAIT`], and that each caller gets its
+//! own outcomes. Each batch has a dedicated task, because any caller may be canceled. Out of scope:
+//! batch encoding (`aspen_core::entry`).
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -21,10 +23,13 @@ use aspen_core::ids::LogIndex;
 use aspen_core::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use aspen_core::sync::{Mutex, MutexGuard};
 use aspen_net::limits::BULK_BYTES_MIN;
-use aspen_store::{Proposal, Raft};
+use aspen_store::{LogId, Proposal, Raft, TypeConfig};
 use bytes::Bytes;
+use futures::future::select;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
+use openraft::raft::ClientWriteResult;
 use openraft::{Instant as _, LogIdOptionExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -45,10 +50,33 @@ struct Queue {
     /// Batches not yet proposed. One task is spawned per batch, and each task takes the oldest
     /// batch in the queue.
     waiting: VecDeque<Batch>,
-    /// Number of unfinished batches, including queued ones.
-    in_flight: usize,
+    /// Ends when the newest batch is committed.
+    newest_committed: Option<oneshot::Receiver<LogId>>,
+    /// Each ends when a batch has its outcomes: the one before the newest, and the newest.
+    applied: [Option<oneshot::Receiver<()>>; 2],
     /// Dropping this wakes the task of the newest batch.
     hold: Option<oneshot::Sender<()>>,
+}
+
+/// What the task of a new batch needs.
+struct Task {
+    release: Release,
+    write: Write,
+    /// Dropped when the batch has its outcomes.
+    applied: oneshot::Sender<()>,
+}
+
+/// The events for which a batch stays open. Each also occurs if its batch fails.
+struct Release {
+    previous_committed: Option<oneshot::Receiver<LogId>>,
+    earlier_applied: Option<oneshot::Receiver<()>>,
+    filled: oneshot::Receiver<()>,
+}
+
+/// The channel on which Raft reports the result of a proposal.
+struct Write {
+    responder: ProgressResponder<TypeConfig, ClientWriteResult<TypeConfig>>,
+    result: oneshot::Receiver<ClientWriteResult<TypeConfig>>,
 }
 
 #[derive(Default)]
@@ -74,21 +102,21 @@ impl Batches {
     ) -> Result<Vec<Bytes>, ReplicaError> {
         let (caller, outcome) = oneshot::channel();
         let started = self.queue().add(entries, caller, guard);
-        if let Some(released) = started {
-            aspen_store::spawn(self.clone().propose_first(raft.clone(), released));
+        if let Some(task) = started {
+            aspen_store::spawn(self.clone().propose_first(raft.clone(), task));
         }
         // The task exits without replying only when the runtime shuts down.
         outcome.await.unwrap_or(Err(ReplicaError::Unknown))
     }
 
-    async fn propose_first(self, raft: Raft, released: oneshot::Receiver<()>) {
-        let _ = tokio::time::timeout(BATCH_WAIT, released).await;
+    async fn propose_first(self, raft: Raft, task: Task) {
+        let _ = tokio::time::timeout(BATCH_WAIT, task.release.wait()).await;
         let Some(Batch { entries, callers, guards }) = self.queue().waiting.pop_front() else {
             return;
         };
-        let written = raft_write(&raft, entries.finish()).await;
+        let written = task.write.propose(&raft, entries.finish()).await;
         drop(guards);
-        self.queue().complete();
+        drop(task.applied);
         let mut outcomes = written.map(|(_, mut outcomes)| {
             if is_injected(Bug::MixedBatch) {
                 outcomes.reverse();
@@ -108,25 +136,18 @@ impl Batches {
 }
 
 impl Queue {
-    /// Adds entries to the last batch or to a new one. For a new batch, returns a channel that is
-    /// closed when the batch should be proposed.
+    /// Adds entries to the last batch or to a new one. A new batch needs a task.
     fn add(
         &mut self,
         entries: &EntryBatch,
         caller: OutcomeSender,
         guard: Option<Guard>,
-    ) -> Option<oneshot::Receiver<()>> {
+    ) -> Option<Task> {
         let has_capacity = |batch: &Batch| {
             batch.entries.count() + entries.count() <= BATCH_OPERATIONS_MAX
                 && batch.entries.bytes() + entries.bytes() <= BATCH_BYTES_MAX
         };
-        let started = (!self.waiting.back().is_some_and(has_capacity)).then(|| {
-            let (hold, released) = oneshot::channel();
-            self.hold = (self.in_flight > 0).then_some(hold);
-            self.waiting.push_back(Batch::default());
-            self.in_flight += 1;
-            released
-        });
+        let started = (!self.waiting.back().is_some_and(has_capacity)).then(|| self.open_batch());
         let batch = self.waiting.back_mut()?;
         batch.entries.merge(entries);
         batch.guards.extend(guard);
@@ -139,10 +160,34 @@ impl Queue {
         started
     }
 
-    /// Records that a proposal has finished.
-    fn complete(&mut self) {
-        self.in_flight -= 1;
-        self.hold = None;
+    fn open_batch(&mut self) -> Task {
+        let (responder, committed, result) = ProgressResponder::new();
+        let (applied, has_outcomes) = oneshot::channel();
+        let (hold, filled) = oneshot::channel();
+        let release = Release {
+            previous_committed: self.newest_committed.replace(committed),
+            earlier_applied: self.applied[0].replace(has_outcomes),
+            filled,
+        };
+        self.applied.swap(0, 1);
+        // This releases the previous batch if it is still open, since it is full.
+        self.hold = Some(hold);
+        self.waiting.push_back(Batch::default());
+        Task { release, write: Write { responder, result }, applied }
+    }
+}
+
+impl Release {
+    async fn wait(self) {
+        let has_turn = pin!(async {
+            if let Some(applied) = self.earlier_applied {
+                let _ = applied.await;
+            }
+            if let Some(committed) = self.previous_committed {
+                let _ = committed.await;
+            }
+        });
+        select(has_turn, self.filled).await;
     }
 }
 
@@ -150,33 +195,46 @@ impl Queue {
 ///
 /// Guarantees that any error other than [`ReplicaError::Unknown`] means nothing was proposed.
 pub async fn raft_write(raft: &Raft, bytes: Bytes) -> Result<(LogIndex, Vec<Bytes>), ReplicaError> {
-    let is_bulk = bytes.len() >= BULK_BYTES_MIN;
-    let started = Instant::now();
-    let mut write = pin!(raft.client_write(Proposal(bytes)));
-    let last_applied = || raft.metrics().borrow_watched().last_applied.index();
-    let mut applied = last_applied();
-    let written = loop {
-        let written = tokio::time::timeout(WRITE_WAIT, &mut write).await;
-        // If the link or apply is merely slow, a retry would only add another copy to the queue.
-        // A client still retries after its own timeout, which it doubles each time.
-        let is_slow = written.is_err()
-            && (is_bulk || last_applied() > applied)
-            && started.elapsed() < BULK_WRITE_WAIT
-            && is_acknowledged(raft, WRITE_WAIT / 2);
-        if !is_slow {
-            break written;
+    let (responder, result) = ProgressResponder::complete_only();
+    Write { responder, result }.propose(raft, bytes).await
+}
+
+impl Write {
+    /// See [`raft_write`].
+    async fn propose(
+        self,
+        raft: &Raft,
+        bytes: Bytes,
+    ) -> Result<(LogIndex, Vec<Bytes>), ReplicaError> {
+        let is_bulk = bytes.len() >= BULK_BYTES_MIN;
+        let started = Instant::now();
+        let mut write = pin!(async {
+            raft.client_write_ff(Proposal(bytes), Some(self.responder)).await.ok()?;
+            self.result.await.ok()
+        });
+        let last_applied = || raft.metrics().borrow_watched().last_applied.index();
+        let mut applied = last_applied();
+        let written = loop {
+            let written = tokio::time::timeout(WRITE_WAIT, &mut write).await;
+            // If the link or apply is merely slow, a retry would only add another copy to the
+            // queue. A client still retries after its own timeout, which it doubles each time.
+            let is_slow = written.is_err()
+                && (is_bulk || last_applied() > applied)
+                && started.elapsed() < BULK_WRITE_WAIT
+                && is_acknowledged(raft, WRITE_WAIT / 2);
+            if !is_slow {
+                break written;
+            }
+            applied = last_applied();
+        };
+        match written {
+            Ok(Some(Ok(response))) => Ok((LogIndex::new(response.log_id.index), response.data.0)),
+            Ok(Some(Err(ClientWriteError::ForwardToLeader(forward)))) => Err(forward.into()),
+            Ok(Some(Err(_))) | Err(_) => Err(ReplicaError::Unknown),
+            // The entry may have been proposed before the replica stopped, so other replicas could
+            // still commit it.
+            Ok(None) => Err(ReplicaError::Unknown),
         }
-        applied = last_applied();
-    };
-    match written {
-        Ok(Ok(response)) => Ok((LogIndex::new(response.log_id.index), response.data.0)),
-        Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-            Err(forward.into())
-        }
-        Ok(Err(RaftError::APIError(_))) | Err(_) => Err(ReplicaError::Unknown),
-        // The entry may have been proposed before the replica stopped, so other replicas could
-        // still commit it.
-        Ok(Err(RaftError::Fatal(_))) => Err(ReplicaError::Unknown),
     }
 }
 
@@ -195,7 +253,9 @@ mod tests {
     use aspen_core::ids::{Caller, Timestamp};
     use aspen_core::key::{Key, Value};
     use aspen_core::transaction::{Transact, WriteOp};
-    use tokio::sync::oneshot::error::TryRecvError;
+    use futures::FutureExt;
+    use openraft::impls::leader_id_adv::LeaderId;
+    use openraft::raft::responder::Responder;
 
     use super::*;
 
@@ -230,26 +290,53 @@ mod tests {
         assert_eq!((entries, started), (vec![BATCH_OPERATIONS_MAX, 2, 1, 1, 1], 5));
     }
 
+    fn log_id() -> LogId {
+        LogId::new(LeaderId { term: 1, node_id: 1 }, 1)
+    }
+
+    fn add(queue: &mut Queue, bytes: usize) -> Option<Task> {
+        queue.add(&put(bytes), oneshot::channel().0, None)
+    }
+
+    /// Starts a small batch, as if the one before it had been proposed.
+    fn next_batch(queue: &mut Queue) -> Task {
+        queue.waiting.clear();
+        add(queue, 1).unwrap()
+    }
+
     #[test]
-    fn batch_is_held_only_while_it_is_small_and_another_is_in_flight() {
-        fn add(queue: &mut Queue, bytes: usize) -> Option<oneshot::Receiver<()>> {
-            queue.add(&put(bytes), oneshot::channel().0, None)
-        }
-        let is_held = |it: &mut oneshot::Receiver<()>| it.try_recv() == Err(TryRecvError::Empty);
-        let releases: [fn(&mut Queue); 4] = [
-            Queue::complete,
+    fn batch_waits_for_the_commit_of_its_predecessor_and_the_apply_of_the_one_before() {
+        let mut queue = Queue::default();
+        let mut first = next_batch(&mut queue);
+        assert!(first.release.wait().now_or_never().is_some());
+
+        let mut second = next_batch(&mut queue);
+        let mut released = Box::pin(second.release.wait());
+        assert!((&mut released).now_or_never().is_none());
+        first.write.responder.on_commit(log_id());
+        assert!(released.now_or_never().is_some());
+
+        let mut released = Box::pin(next_batch(&mut queue).release.wait());
+        second.write.responder.on_commit(log_id());
+        assert!((&mut released).now_or_never().is_none());
+        drop(first.applied);
+        assert!(released.now_or_never().is_some());
+    }
+
+    #[test]
+    fn batch_that_fills_up_does_not_wait() {
+        let fills: [fn(&mut Queue); 3] = [
             |queue| (1..BATCH_OPERATIONS_MAX / 2).for_each(|_| drop(add(queue, 1))),
             |queue| drop(add(queue, BATCH_BYTES_MAX / 2)),
             |queue| drop(add(queue, BATCH_BYTES_MAX)),
         ];
-        for release in releases {
+        for fill in fills {
             let mut queue = Queue::default();
-            assert!(!is_held(&mut add(&mut queue, 1).unwrap()));
-            queue.waiting.pop_front();
-            let mut second = add(&mut queue, 1).unwrap();
-            assert!(is_held(&mut second));
-            release(&mut queue);
-            assert!(!is_held(&mut second));
+            let _first = next_batch(&mut queue);
+            let mut released = Box::pin(next_batch(&mut queue).release.wait());
+            assert!((&mut released).now_or_never().is_none());
+            fill(&mut queue);
+            assert!(released.now_or_never().is_some());
         }
     }
 }

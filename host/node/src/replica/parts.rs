@@ -2,6 +2,8 @@
 //!
 //! Out of scope: replica operations, which the other files in this module implement.
 
+use std::collections::BTreeSet;
+
 use aspen_core::ids::{CatalogVersion, LayoutId, ShardId};
 use aspen_core::sync::Mutex;
 use aspen_store::{Raft, ShardLog, Snapshot, SnapshotReceiver, StateReader, TypeConfig, Vote};
@@ -49,6 +51,9 @@ pub struct Replica {
     pub(super) read_rounds: ReadRounds<Result<Linearizer<TypeConfig>, ReplicaError>>,
     /// The latest vote under which a linearizable read has found the state up to date.
     pub(super) linearized: Mutex<Option<Vote>>,
+    pub(super) quick_voters: Mutex<Option<QuickVoters>>,
+    /// True if this replica may serve reads by its lease while it leads.
+    pub lease_reads: bool,
     pub(super) batches: Batches,
     pub(super) clock: ShardClock,
     /// A warning about a digest mismatch that cannot be attributed to this replica with certainty.
@@ -111,6 +116,8 @@ impl Replica {
             resuming,
             read_rounds: ReadRounds::default(),
             linearized: Mutex::default(),
+            quick_voters: Mutex::default(),
+            lease_reads: false,
             batches: Batches::default(),
             clock,
             warning,
@@ -134,6 +141,12 @@ impl Replica {
         self.incoming.progress.update(|_| None);
         self.reader.closed().await;
     }
+}
+
+/// The voters that were the first to form a quorum when all were asked to confirm a read.
+pub(super) struct QuickVoters {
+    pub ids: BTreeSet<u64>,
+    pub since: Instant,
 }
 
 /// The snapshot that a replica is receiving, if any.

@@ -4,7 +4,6 @@
 //! or, for a stale read, a state within its staleness bound. Staleness is measured on the local
 //! clock, so clock skew does not matter.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
@@ -14,7 +13,6 @@ use aspen_core::state::Header;
 use aspen_core::view::{HostError, View};
 use aspen_protocol::Consistency;
 use aspen_store::{LogId, TypeConfig, Vote};
-use futures::stream::{FuturesUnordered, StreamExt};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::linearizable_read::Linearizer;
@@ -30,6 +28,7 @@ impl Replica {
         let started = Instant::now();
         let ready = async {
             match consistency {
+                Consistency::Linearizable if self.lease_reads => self.linearize_by_lease().await?,
                 Consistency::Linearizable => self.linearize().await?,
                 Consistency::Stale { max_age_ms } if self.is_fresh(started, max_age_ms) => {
                     return Ok(());
@@ -131,11 +130,24 @@ impl Replica {
             return Ok(());
         }
         let linearizer = self.read_rounds.share(|| self.read_round()).await?;
-        if linearizer.applied() < Some(linearizer.read_log_id().log_id()) {
+        self.await_applied(linearizer).await?;
+        *self.linearized.lock() = sole;
+        Ok(())
+    }
+
+    /// Like [`Self::linearize`], but asks no quorum while this replica holds a lease.
+    async fn linearize_by_lease(&self) -> Result<(), ReplicaError> {
+        match self.read_by_lease().await {
+            Some(linearizer) => self.await_applied(linearizer).await,
+            None => self.linearize().await,
+        }
+    }
+
+    async fn await_applied(&self, linearizer: Linearizer<TypeConfig>) -> Result<(), ReplicaError> {
+        if self.reader.applied() < linearizer.read_log_id().index() {
             let ready = Box::pin(linearizer.await_ready(&self.raft)).await;
             ready.map_err(|fatal| ReplicaError::Stopped(fatal.to_string()))?;
         }
-        *self.linearized.lock() = sole;
         Ok(())
     }
 
@@ -159,44 +171,13 @@ impl Replica {
     /// Raft's own confirmation waits for the previous heartbeat and for the followers' disks.
     async fn read_round(&self) -> Result<Linearizer<TypeConfig>, ReplicaError> {
         // The lease only makes Raft return the position at once. The read does not rely on it.
-        if let Ok(linearizer) = self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await
+        if let Ok(linearizer) = self.raft.get_local_read_linearizer(ReadPolicy::LeaseRead).await
             && self.is_confirmed(*linearizer.read_log_id().log_id()).await
         {
             return Ok(linearizer);
         }
         // Raft retries lost messages and discovers a new leader.
         self.linearizer().await
-    }
-
-    /// Returns true if a quorum confirms that it has elected no leader after the one that wrote
-    /// `entry`, which must be this replica.
-    async fn is_confirmed(&self, entry: LogId) -> bool {
-        let me = *self.raft.node_id();
-        let metrics = self.raft.server_metrics();
-        // This may be one membership change behind, but consecutive quorums intersect.
-        let members = metrics.borrow_watched().membership_config.clone();
-        let members = members.membership();
-        let vote = Vote::new_committed(entry.leader_id.term, me);
-        let mut replies = FuturesUnordered::new();
-        for id in members.voter_ids().filter(|id| *id != me) {
-            let Some(node) = members.get_node(&id) else { continue };
-            let peer = self.net.peer(&node.addr);
-            replies.push(async move { peer.confirms(vote).await.then_some(id) });
-        }
-        let mut confirmed = BTreeSet::from([me]);
-        for voters in members.get_joint_config() {
-            while 2 * voters.intersection(&confirmed).count() <= voters.len() {
-                let Some(reply) = replies.next().await else { return false };
-                confirmed.extend(reply);
-            }
-        }
-        !members.get_joint_config().is_empty()
-    }
-
-    /// Returns true if this replica's latest vote is for the leader that holds `vote`.
-    pub async fn confirms(&self, vote: Vote) -> bool {
-        let latest = self.raft.with_raft_state(|state| state.vote_ref().leader_id).await;
-        latest.is_ok_and(|latest| latest == vote.leader_id)
     }
 
     /// Returns the log position that a read must wait for. Call only on the leader.

@@ -11,7 +11,7 @@ use aspen_core::ids::{LayoutId, ShardId};
 use aspen_core::placement::ShardRouter;
 use aspen_functions::WasmFunctions;
 use aspen_store::{
-    ApplyObserver, Log, MemoryBudget, Runtime, StateConfig, StateMachine, StateReader,
+    ApplyObserver, ApplyThreads, Log, MemoryBudget, Runtime, StateConfig, StateMachine, StateReader,
 };
 use openraft::Config;
 use openraft::async_runtime::AsyncRuntime;
@@ -39,6 +39,8 @@ pub struct ReplicaOpener {
     pub states: PathBuf,
     pub log: Log,
     pub memory: MemoryBudget,
+    pub threads: ApplyThreads,
+    pub lease_reads: bool,
     /// The total log size limit for all shards, in addition to the allowance for state size.
     pub log_bytes_max: u64,
     pub raft: Arc<Config>,
@@ -136,6 +138,7 @@ impl ReplicaOpener {
             identity: self.identity.store(),
             purged: log.purged(),
             memory: self.memory.clone(),
+            threads: self.threads.clone(),
         };
         let functions = self.functions.clone();
         let throttle = self.log.throttle();
@@ -176,7 +179,10 @@ impl ReplicaOpener {
         raft.runtime_config().elect(self.log.shard(shard).acknowledged().is_none());
         let log = self.log.shard(shard);
         let clock = ShardClock::new(self.clock.clone());
-        Ok(Replica::new(shard, raft, reader, log, log_floor, net, clock))
+        let mut replica = Replica::new(shard, raft, reader, log, log_floor, net, clock);
+        // Placement and access control must not depend on clocks.
+        replica.lease_reads = self.lease_reads && shard != ShardId::SYSTEM;
+        Ok(replica)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Advice on the number of shards, for `aspen cluster doctor`.
 //!
-//! Guarantees that a reshard is not recommended for a shard that one tag saturates, because the
-//! keys of a tag always stay together. Out of scope: the nodes' CPU, memory and disks.
+//! Guarantees that a reshard is recommended for a busy shard only if it would help. It does not if
+//! one tag causes the load, if most commits would then cross shards, or if the calls already run in
+//! parallel on every node. Out of scope: the nodes' CPU, memory and disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -24,13 +25,29 @@ const BUSY_PERCENT: u64 = 75;
 /// The share of a shard's commits above which their tag is the cause of its load, in percent.
 const HOT_PERCENT: u64 = 50;
 
+/// About how many single-shard commits one cross-shard commit costs (`docs/transfers.md`).
+const CROSS_SHARD_COST: u64 = 3;
+
+/// The share of commits that write several tags above which doubling the shards gains nothing, in
+/// percent. At least half of them would cross shards, at [`CROSS_SHARD_COST`] each.
+const MULTI_TAG_PERCENT_MAX: u64 = 50;
+
 /// The size above which a shard takes minutes to copy at a snapshot's rate of 64 MiB per second.
 const SHARD_BYTES_MAX: u64 = 8 << 30;
+
+/// What a shard's apply has done during the sample.
+#[derive(Clone, Copy, Debug)]
+struct Load {
+    busy_percent: u64,
+    parallel_calls: u64,
+}
 
 /// Counts a shard's commits by the tags that they write.
 #[derive(Debug, Default)]
 struct Commits {
     total: u64,
+    /// The commits that write several tags.
+    multi_tag: u64,
     by_tag: BTreeMap<Vec<u8>, u64>,
 }
 
@@ -45,19 +62,21 @@ pub async fn advice(client: &Client, diagnosis: &Diagnosis<'_>) -> Vec<String> {
     let mut advice = Vec::from_iter(idle_nodes(placement, shards));
     advice.extend(leaders.iter().map(|it| it.bytes).max().and_then(|it| large_shard(it, shards)));
     if leaders.iter().any(|it| it.rate > 0) {
-        let (busy, commits) = tokio::join!(busy_percent(client), commits(client));
-        advice.extend(saturation(&busy, &commits.ok(), shards));
+        let (loads, commits) = tokio::join!(loads(client), commits(client));
+        let replicas = usize::from(shards) * usize::from(placement.factor);
+        let has_spare_nodes = replicas < placement.staying().count();
+        advice.extend(saturation(&loads, &commits.ok(), shards, has_spare_nodes));
     }
     advice
 }
 
-/// Returns each shard's share of time in apply. The least busy replica counts, so that one that is
-/// catching up does not.
-async fn busy_percent(client: &Client) -> BTreeMap<ShardId, u64> {
+/// Samples each shard's load. The least busy replica counts, so that one that is catching up does
+/// not.
+async fn loads(client: &Client) -> BTreeMap<ShardId, Load> {
     let sample = async || {
         let nodes = client.admin().metrics().await.into_iter().filter_map(|(_, it)| it.ok());
         let of_node = |NodeMetrics { node, activity, .. }| {
-            activity.apply_micros.into_iter().map(move |(shard, micros)| ((shard, node), micros))
+            activity.apply.into_iter().map(move |(shard, apply)| ((shard, node), apply))
         };
         BTreeMap::from_iter(nodes.flat_map(of_node))
     };
@@ -66,14 +85,18 @@ async fn busy_percent(client: &Client) -> BTreeMap<ShardId, u64> {
     sleep(SAMPLE).await;
     let after = sample().await;
     let elapsed = started.elapsed().as_micros() as u64;
-    let mut busy = BTreeMap::new();
-    for (replica @ (shard, _), micros) in after {
-        let percent =
-            100 * micros.saturating_sub(*before.get(&replica).unwrap_or(&micros)) / elapsed;
-        let least = busy.entry(shard).or_insert(percent);
-        *least = percent.min(*least);
+    let mut loads: BTreeMap<ShardId, Load> = BTreeMap::new();
+    for (replica @ (shard, _), after) in after {
+        let before = before.get(&replica).unwrap_or(&after);
+        let load = Load {
+            busy_percent: 100 * after.micros.saturating_sub(before.micros) / elapsed,
+            parallel_calls: after.parallel_calls.saturating_sub(before.parallel_calls),
+        };
+        if loads.get(&shard).is_none_or(|least| load.busy_percent < least.busy_percent) {
+            loads.insert(shard, load);
+        }
     }
-    busy
+    loads
 }
 
 /// Samples the commits. This fails without the permission to read all keys, or without a change
@@ -94,7 +117,9 @@ async fn commits(client: &Client) -> Result<BTreeMap<ShardId, Commits>, Error> {
 impl Commits {
     fn count<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
         self.total += 1;
-        for tag in BTreeSet::from_iter(keys.map(tag)) {
+        let tags = BTreeSet::from_iter(keys.map(tag));
+        self.multi_tag += u64::from(tags.len() > 1);
+        for tag in tags {
             *self.by_tag.entry(tag.to_vec()).or_default() += 1;
         }
     }
@@ -106,27 +131,53 @@ impl Commits {
     }
 }
 
+/// Returns the advice for the shards whose apply is saturated.
 fn saturation(
-    busy: &BTreeMap<ShardId, u64>,
+    loads: &BTreeMap<ShardId, Load>,
     commits: &Option<BTreeMap<ShardId, Commits>>,
     shards: u16,
+    has_spare_nodes: bool,
 ) -> Vec<String> {
     let mut advice = vec![];
     let mut divisible = vec![];
-    for (shard, _) in busy.iter().filter(|(_, percent)| **percent >= BUSY_PERCENT) {
-        match commits.as_ref().and_then(|all| all.get(shard)?.hot_tag()) {
-            Some((tag, percent)) => advice.push(format!(
-                "the apply thread of {shard} is saturated, and {percent}% of its commits write the \
-                 tag \"{}\": more shards will not help; spread these keys over several tags",
+    let mut multi_tag_percent = None;
+    for (shard, load) in loads.iter().filter(|(_, load)| load.busy_percent >= BUSY_PERCENT) {
+        let Some(sampled) = commits.as_ref().and_then(|all| all.get(shard)) else {
+            divisible.push(*shard);
+            continue;
+        };
+        let percent = 100 * sampled.multi_tag / sampled.total;
+        if let Some((tag, percent)) = sampled.hot_tag() {
+            advice.push(format!(
+                "apply is saturated on {shard}, and {percent}% of its commits write the tag \
+                 \"{}\": more shards will not help; spread these keys over several tags",
                 tag.escape_ascii()
-            )),
-            None => divisible.push(*shard),
+            ));
+        } else if percent > MULTI_TAG_PERCENT_MAX {
+            advice.push(format!(
+                "apply is saturated on {shard}, and {percent}% of its commits write several tags: \
+                 more shards will not help, because a commit that crosses shards costs about \
+                 {CROSS_SHARD_COST} times as much; give the keys of a commit one tag"
+            ));
+        } else if 2 * load.parallel_calls > sampled.total && !has_spare_nodes {
+            advice.push(format!(
+                "apply is saturated on {shard}, and its calls already run in parallel: more shards \
+                 will not help on these nodes; give the nodes more cores, or add nodes"
+            ));
+        } else {
+            divisible.push(*shard);
+            multi_tag_percent = multi_tag_percent.max(Some(percent));
         }
     }
+
     if !divisible.is_empty() && shards < SHARDS_MAX {
-        let unless = if commits.is_none() { " and no single tag causes the load" } else { "" };
+        let (unless, crossing) = match multi_tag_percent {
+            Some(percent) => ("", format!("the {percent}% of the commits that write several tags")),
+            None => (" and no single tag causes the load", "commits with several tags".into()),
+        };
         advice.push(format!(
-            "apply is saturated on {}: if the nodes have idle cores{unless}, run {}",
+            "apply is saturated on {}: if the nodes have idle cores{unless}, run {}; {crossing} \
+             may then cross shards, and cost about {CROSS_SHARD_COST} times as much",
             names(&divisible),
             command(2 * u64::from(shards))
         ));
@@ -167,23 +218,35 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn hot_tag_is_named_instead_of_a_reshard() {
+    /// Returns the advice for 100 commits on `tags` tags, of which `multi_tag` write two tags.
+    fn advise(load: Load, tags: u32, multi_tag: u32, has_spare_nodes: bool) -> String {
         let shard = ShardId::new(0);
-        let advise = |percent, tags: u32| {
-            let mut commits = Commits::default();
-            for number in 0..100 {
-                let keys = ["a", "b"].map(|it| format!("{{t{}}}/{it}", number % tags));
-                commits.count(keys.iter().map(String::as_bytes));
-            }
-            saturation(&[(shard, percent)].into(), &Some([(shard, commits)].into()), 3).join("\n")
-        };
-        assert_eq!(advise(BUSY_PERCENT - 1, 1), "");
-        let hot = advise(BUSY_PERCENT, 1);
-        assert!(
-            hot.contains("100% of its commits write the tag \"t0\"") && !hot.contains("reshard")
-        );
-        assert!(advise(BUSY_PERCENT, 2).ends_with("idle cores, run `aspen cluster reshard 6`"));
+        let mut commits = Commits::default();
+        for number in 0..100 {
+            let other = number + u32::from(number < multi_tag);
+            let keys = [number, other].map(|it| format!("{{t{}}}/{it}", it % tags));
+            commits.count(keys.iter().map(String::as_bytes));
+        }
+        let commits = Some([(shard, commits)].into());
+        saturation(&[(shard, load)].into(), &commits, 3, has_spare_nodes).join("\n")
+    }
+
+    #[test]
+    fn reshard_is_recommended_only_if_it_would_help() {
+        let serial = Load { busy_percent: BUSY_PERCENT, parallel_calls: 0 };
+        let parallel = Load { parallel_calls: 90, ..serial };
+        assert_eq!(advise(Load { busy_percent: BUSY_PERCENT - 1, ..serial }, 1, 0, false), "");
+
+        for (advice, reason) in [
+            (advise(serial, 1, 0, true), "100% of its commits write the tag \"t0\""),
+            (advise(serial, 50, 60, true), "60% of its commits write several tags"),
+            (advise(parallel, 50, 0, false), "its calls already run in parallel"),
+        ] {
+            assert!(advice.contains(reason) && !advice.contains("reshard"), "{advice}");
+        }
+        for advice in [advise(serial, 50, 10, false), advise(parallel, 50, 10, true)] {
+            assert!(advice.contains("run `aspen cluster reshard 6`; the 10% of"), "{advice}");
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use std::vec;
 
 use aspen_core::apply::AppliedEntry;
 use aspen_core::entry::{Command, Entry};
@@ -19,6 +20,7 @@ use bytes::BytesMut;
 use openraft::storage::EntryResponder;
 
 use super::entry::apply_entry;
+use super::speculation::Speculation;
 use super::worker::ApplyWorker;
 use crate::buffer::BufferedState;
 use crate::limits::APPLY_BATCH_ENTRIES_MAX;
@@ -29,6 +31,7 @@ use crate::types::{EncodedOutcomes, LogId, RaftEntry, TypeConfig, weight};
 impl ApplyWorker {
     /// Applies entries and replies to their proposers.
     pub(super) fn apply(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let _busy = self.policy.threads.occupy();
         let mut entries = entries.into_iter();
         while entries.len() > 0 {
             let mut last = None;
@@ -67,24 +70,27 @@ impl ApplyWorker {
     /// Applies the next entries as one batch. Keeps `last` at the entry that it is applying.
     fn apply_batch(
         &mut self,
-        entries: &mut impl Iterator<Item = EntryResponder<TypeConfig>>,
+        entries: &mut vec::IntoIter<EntryResponder<TypeConfig>>,
         last: &mut Option<LogId>,
     ) -> Result<(), HostError> {
         self.state.begin();
         let locks = self.shared.live.lock().locks.clone();
         let mut replies = vec![];
-        let mut count = 0;
-        while count < APPLY_BATCH_ENTRIES_MAX
-            && let Some((entry, responder)) = entries.next()
-        {
+        let length = batch_length(entries.as_slice());
+        let upcoming = entries.as_slice()[..length].iter().map(|(entry, _)| entry);
+        let Self { policy, shared, functions, state, .. } = self;
+        let mut speculation = Speculation::start(policy, shared, functions, state, upcoming);
+        for (entry, responder) in entries.take(length) {
             *last = Some(entry.log_id);
-            count += weight(&entry);
-            let (outcomes, verify) = self.apply_one(entry, responder.is_some())?;
+            let (outcomes, verify) =
+                self.apply_one(entry, responder.is_some(), speculation.as_mut())?;
             replies.extend(responder.map(|responder| (responder, outcomes)));
             if let Some(index) = verify {
+                self.finish_speculation(speculation.take());
                 self.verify(index)?;
             }
         }
+        self.finish_speculation(speculation);
         self.state.commit()?;
         self.shared.changed.notify_one();
         if !self.state.resident().locks.is_as_in(&locks) {
@@ -92,6 +98,12 @@ impl ApplyWorker {
         }
         replies.into_iter().for_each(|(responder, outcomes)| responder.send(outcomes));
         Ok(())
+    }
+
+    fn finish_speculation(&mut self, speculation: Option<Speculation>) {
+        if let Some(speculation) = speculation {
+            speculation.finish(&mut self.policy, &self.shared);
+        }
     }
 
     /// Finishes the batch, starts hashing the state as of `index`, and begins a new batch.
@@ -109,10 +121,12 @@ impl ApplyWorker {
         &mut self,
         entry: RaftEntry,
         is_awaited: bool,
+        speculation: Option<&mut Speculation>,
     ) -> Result<(EncodedOutcomes, Option<LogIndex>), HostError> {
         let index = LogIndex::new(entry.log_id.index);
         let shard = self.shared.owner.shard;
         let calls = &self.shared.calls;
+        let policy = &mut self.policy;
         let count = weight(&entry);
         self.state.reserve(count);
         let awaited = if is_awaited { count } else { 0 };
@@ -136,16 +150,31 @@ impl ApplyWorker {
                 {
                     observer(shard, entry.owner(), None);
                 }
+                if matches!(entry.command, Command::Call(_)) {
+                    policy.record_call(took);
+                }
                 record_call(calls, took, index, state, entry, called);
                 if is_awaited {
                     buffer.extend_from_slice(&outcome);
                     outcomes.push(buffer.split().freeze());
                 }
             };
-        apply_entry(&mut self.state, &*self.functions, shard, entry, each)?;
+        apply_entry(&mut self.state, &*self.functions, shard, entry, speculation, each)?;
         self.shared.batched.fetch_add(count as u64 - 1, Ordering::Relaxed);
         Ok((EncodedOutcomes(outcomes), verify))
     }
+}
+
+/// Returns how many of `entries` form the next batch.
+fn batch_length(entries: &[EntryResponder<TypeConfig>]) -> usize {
+    let mut count = 0;
+    for (at, (entry, _)) in entries.iter().enumerate() {
+        count += weight(entry);
+        if count >= APPLY_BATCH_ENTRIES_MAX {
+            return at + 1;
+        }
+    }
+    entries.len()
 }
 
 /// Records the entry's function call, if any, with its index and timestamp.

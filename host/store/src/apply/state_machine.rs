@@ -19,6 +19,7 @@ use snafu::ResultExt;
 use tokio::sync::mpsc;
 
 use super::snapshot_builder::SnapshotBuilder;
+use super::speculation::{ApplyThreads, Policy};
 use super::verifier::Verifier;
 use super::worker::ApplyWorker;
 use super::worker_handle::WorkerHandle;
@@ -67,6 +68,8 @@ pub struct StateConfig {
     pub purged: Option<LogId>,
     /// The node's memory budget.
     pub memory: MemoryBudget,
+    /// The node's threads for running calls in parallel.
+    pub threads: ApplyThreads,
 }
 
 /// The state machine of one shard.
@@ -92,7 +95,8 @@ impl StateMachine {
         throttle: IoThrottle,
         memtable_bytes_max: usize,
     ) -> Result<(StateMachine, StateReader), StoreError> {
-        let StateConfig { dir, shard, router, generation, identity, purged, memory } = config;
+        let StateConfig { dir, shard, router, generation, identity, purged, memory, threads } =
+            config;
         let what = "creating directory";
         std::fs::create_dir_all(&dir).context(FileSnafu { what, path: &dir })?;
         crate::files::sync_directory(&dir)?;
@@ -123,6 +127,7 @@ impl StateMachine {
             vacuum_waiter: None,
             copying: None,
             functions,
+            policy: Policy::new(threads),
             requests,
             alive,
         };

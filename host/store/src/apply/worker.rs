@@ -21,6 +21,7 @@ use openraft::storage::EntryResponder;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::prefetch::missing_keys;
+use super::speculation::Policy;
 use super::verifier::Verifier;
 use crate::buffer::{BufferedState, FileResult, Flusher, LiveState};
 use crate::error::{StoreError, chain};
@@ -56,6 +57,7 @@ pub struct ApplyWorker {
     /// A lock that is held while the flusher reclaims space.
     pub copying: Option<OwnedMutexGuard<()>>,
     pub functions: Arc<dyn Functions>,
+    pub policy: Policy,
     pub requests: mpsc::Receiver<ApplyRequest>,
     /// This receiver is dropped after the state file is closed. Dropping it wakes
     /// [`crate::StateReader::closed`].
@@ -188,7 +190,7 @@ impl ApplyWorker {
         let mut next = LiveState::new(&state, snapshots.last(), &self.state.memory);
         next.latency = self.shared.latency.clone();
         self.state = BufferedState::new(&mut state, live.clone())?;
-        self.state.cache = next.cache.clone();
+        self.state.stored.cache = next.cache.clone();
         *live.lock() = next;
 
         self.shared.changed.notify_one();

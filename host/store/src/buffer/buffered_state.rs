@@ -7,13 +7,11 @@
 //! After an error, both the partial batch and the state must be discarded. The in-memory header and
 //! sessions are then ahead of the published state and must not be used or flushed.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::{Change, ChangeSet};
 use aspen_core::digest::Digest;
 use aspen_core::ids::{ComponentHash, Name, Revision};
@@ -24,16 +22,17 @@ use aspen_core::view::{Alias, AliasTarget, Components, HostError, Record, View};
 use bytes::Bytes;
 use rusqlite::Connection;
 
+use super::file_source::FileSource;
 use super::live_state::LiveState;
 use super::overlay::{OverlayView, find};
-use super::read_latency::ReadLatency;
+use super::stored_records::{Access, StoredRecords};
 use crate::error::{StoreError, state_error};
 use crate::limits::{
     CHANGE_ROW_BYTES, MEMTABLE_BYTES_MAX, RECORD_OVERHEAD_BYTES, UNFLUSHED_MEMTABLES_MAX,
 };
 use crate::memory::MemoryBudget;
-use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, RecordCache, write_bytes};
-use crate::state::{self, Flush, Progress, SqliteState, SqliteView};
+use crate::memtable::{ChangeBatch, ChangeBatches, Memtable, Memtables, write_bytes};
+use crate::state::{self, Flush, Progress, SqliteState};
 use crate::types::{LogId, StoredMembership};
 
 /// The function time after which a shard is flushed however little it has written, because recovery
@@ -51,9 +50,6 @@ const UNFLUSHED_CALL_TIME_PER_FLUSH: u32 = 16;
 /// The most function time that [`UNFLUSHED_CALL_TIME_PER_FLUSH`] allows.
 const UNFLUSHED_CALL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Maximum number of empty ranges that an apply batch remembers: the inserts of several full calls.
-const GAPS_MAX: usize = 4096;
-
 /// The state of one shard, open for apply.
 pub struct BufferedState {
     live: Arc<Mutex<LiveState>>,
@@ -63,12 +59,12 @@ pub struct BufferedState {
     /// The size of that connection's page cache, or 0 if it has not been set.
     page_cache_bytes: Cell<u64>,
     pub memory: MemoryBudget,
-    latency: Arc<ReadLatency>,
+    pub stored: StoredRecords,
     /// Records of the file, for keys that were in no memtable. Valid until a flush begins.
     pub prefetched: Memtable,
-    /// Ranges that this batch has found empty in the file, from an absent key to the next stored
-    /// one. An insert looks its key up twice, and adjacent inserts fall into the same gap.
-    gaps: RefCell<BTreeMap<Key, Option<Key>>>,
+    /// The records of the keys that the current call writes, as they were before the batch, in key
+    /// order. Empty unless another thread has read them.
+    replaced: Vec<(Key, Option<Record>)>,
     /// The size of the state file's used pages.
     pub file_bytes: u64,
     batch: Memtable,
@@ -80,8 +76,6 @@ pub struct BufferedState {
     digests: Vec<(u64, Digest)>,
     /// The memtables that hold the writes of earlier batches.
     below: Memtables,
-    /// The record cache. This must be the same handle that the live state uses.
-    pub cache: RecordCache,
     /// The previous change set's buffer, kept for reuse.
     change_buffer: Vec<Change>,
     progress: Progress,
@@ -118,16 +112,15 @@ impl BufferedState {
             is_reading: Cell::default(),
             page_cache_bytes: Cell::default(),
             memory,
-            latency,
+            stored: StoredRecords::new(cache, latency),
             prefetched: Memtable::default(),
-            gaps: RefCell::default(),
+            replaced: vec![],
             file_bytes: file.bytes().pages,
             batch: Memtable::default(),
             changes: vec![],
             open_changes: ChangeBatch::default(),
             digests: vec![],
             below: Memtables::default(),
-            cache,
             change_buffer: vec![],
             progress: file.progress,
             membership: file.membership.clone(),
@@ -204,8 +197,19 @@ impl BufferedState {
 
     /// Starts a batch.
     pub fn begin(&mut self) {
-        self.gaps.get_mut().clear();
+        self.stored.clear();
         self.below = self.live.lock().memtables();
+    }
+
+    /// Returns what the batch has written so far.
+    pub fn batch(&self) -> &Memtable {
+        &self.batch
+    }
+
+    /// Saves the reads of keys that are about to be written. `records` are as they were before the
+    /// batch, in key order.
+    pub fn expect_writes(&mut self, records: Vec<(Key, Option<Record>)>) {
+        self.replaced = records;
     }
 
     /// Reserves memory in the batch for the given number of writes.
@@ -229,7 +233,8 @@ impl BufferedState {
 
     /// Commits a batch, making its changes visible.
     pub fn commit(&mut self) -> Result<(), HostError> {
-        self.gaps.get_mut().clear();
+        self.stored.clear();
+        self.replaced = vec![];
         if self.is_reading.take() {
             let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
             end.map_err(|error| HostError::new("committing a batch", error))?;
@@ -258,8 +263,8 @@ impl BufferedState {
         let (memtables, changes) = self.live.lock().begin_flush();
         Flush {
             memtables,
-            cache: self.cache.clone(),
-            fills_cache: self.cache.admits(writes - replaced),
+            cache: self.stored.cache.clone(),
+            fills_cache: self.stored.cache.admits(writes - replaced),
             page_cache_bytes: self.memory.page_cache_limit(),
             read_ahead: None,
             changes,
@@ -269,52 +274,17 @@ impl BufferedState {
         }
     }
 
-    /// Returns the read connection. Its transaction starts after the batch begins, so it sees all
-    /// writes that have been flushed out of the memtables.
-    fn file(&self) -> Result<&Connection, HostError> {
-        if !self.is_reading.get() {
-            let limit = self.memory.page_cache_limit();
-            if self.page_cache_bytes.replace(limit) != limit {
-                let set = state::set_cache_size(&self.db, limit);
-                set.map_err(|error| HostError::new("sizing the page cache", error))?;
-            }
-            let begin = self.db.prepare_cached("BEGIN").and_then(|mut begin| begin.execute([]));
-            begin.map_err(|error| HostError::new("starting a read transaction", error))?;
-            self.is_reading.set(true);
-        }
-        Ok(&self.db)
-    }
-
-    /// Returns a record, and passes it to `on_miss` if it had to be read from the file.
-    fn read(&self, key: &Key, on_miss: impl FnOnce(&Record)) -> Result<Option<Record>, HostError> {
-        let memtables = std::iter::once(&self.batch).chain(self.below.newest_first());
-        if let Some(record) = find(memtables, key) {
+    fn read(&self, key: &Key, access: Access) -> Result<Option<Record>, HostError> {
+        if let Some(record) = self.batch.get(key) {
             return Ok(record.clone());
         }
-        if let Some((_, end)) = self.gaps.borrow().range::<Key, _>(..=key).next_back()
-            && end.as_ref().is_none_or(|end| key < end || is_injected(Bug::WideGap) && key == end)
-        {
-            return Ok(None);
+        if let Ok(at) = self.replaced.binary_search_by(|(replaced, _)| replaced.cmp(key)) {
+            return Ok(self.replaced[at].1.clone());
         }
-        if let Some(record) = self.cache.get(key) {
-            return Ok(Some(record));
+        match find(self.below.newest_first(), key) {
+            Some(record) => Ok(record.clone()),
+            None => self.stored.get(key, access, Some(&self.prefetched), self),
         }
-        let record = self.prefetched.get(key).cloned().map_or_else(|| self.read_file(key), Ok)?;
-        Ok(record.inspect(on_miss))
-    }
-
-    fn read_file(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        let file = SqliteView(self.file()?);
-        let next = match self.latency.measure(|| file.seek(key))? {
-            Ok(record) => return Ok(Some(record)),
-            Err(next) => next,
-        };
-        let mut gaps = self.gaps.borrow_mut();
-        if gaps.len() >= GAPS_MAX {
-            gaps.clear();
-        }
-        gaps.insert(key.clone(), next);
-        Ok(None)
     }
 
     fn write(&mut self, key: &Key, record: Option<Record>) {
@@ -329,23 +299,39 @@ impl BufferedState {
         }
     }
 
-    fn overlay(&self) -> Result<OverlayView<'_>, HostError> {
-        let db = Some(self.file()?);
-        let owned = self.progress.header.ownership();
-        Ok(OverlayView {
+    fn overlay(&self) -> OverlayView<'_> {
+        OverlayView {
             batch: Some(&self.batch),
             memtables: &self.below,
             cache: None,
-            db,
+            db: Some(self),
             file_applied: None,
-            owned,
-        })
+            owned: self.progress.header.ownership(),
+        }
+    }
+}
+
+impl FileSource for BufferedState {
+    /// Returns the read connection. Its transaction starts after the batch begins, so it sees all
+    /// writes that have been flushed out of the memtables.
+    fn connection(&self) -> Result<&Connection, HostError> {
+        if !self.is_reading.get() {
+            let limit = self.memory.page_cache_limit();
+            if self.page_cache_bytes.replace(limit) != limit {
+                let set = state::set_cache_size(&self.db, limit);
+                set.map_err(|error| HostError::new("sizing the page cache", error))?;
+            }
+            let begin = self.db.prepare_cached("BEGIN").and_then(|mut begin| begin.execute([]));
+            begin.map_err(|error| HostError::new("starting a read transaction", error))?;
+            self.is_reading.set(true);
+        }
+        Ok(&self.db)
     }
 }
 
 impl View for BufferedState {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        self.read(key, |record| self.cache.insert(key, record))
+        self.read(key, Access::Read)
     }
 
     fn scan(
@@ -354,7 +340,7 @@ impl View for BufferedState {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
-        self.overlay()?.scan(range, reverse, visit)
+        self.overlay().scan(range, reverse, visit)
     }
 
     fn scan_keys(
@@ -363,7 +349,7 @@ impl View for BufferedState {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<(), HostError> {
-        self.overlay()?.scan_keys(range, reverse, visit)
+        self.overlay().scan_keys(range, reverse, visit)
     }
 
     fn scan_stored(
@@ -372,14 +358,14 @@ impl View for BufferedState {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], Record) -> bool,
     ) -> Result<(), HostError> {
-        self.overlay()?.scan_stored(range, reverse, visit)
+        self.overlay().scan_stored(range, reverse, visit)
     }
 
     fn scan_tombstones(
         &self,
         visit: &mut dyn FnMut(&[u8], Revision) -> bool,
     ) -> Result<(), HostError> {
-        self.overlay()?.scan_tombstones(visit)
+        self.overlay().scan_tombstones(visit)
     }
 
     fn components(&self) -> &dyn Components {
@@ -389,35 +375,25 @@ impl View for BufferedState {
 
 impl Components for BufferedState {
     fn component(&self, hash: &ComponentHash) -> Result<Option<Bytes>, HostError> {
-        self.overlay()?.component(hash)
+        self.overlay().component(hash)
     }
 
     fn component_size(&self, hash: &ComponentHash) -> Result<Option<usize>, HostError> {
-        self.overlay()?.component_size(hash)
+        self.overlay().component_size(hash)
     }
 
     fn alias(&self, name: &Name) -> Result<Option<Arc<Alias>>, HostError> {
-        // Starting a read of the file costs more than most calls.
-        let batch = Some(&self.batch);
-        let memory = OverlayView {
-            batch,
-            memtables: &self.below,
-            cache: None,
-            db: None,
-            file_applied: None,
-            owned: None,
-        };
-        memory.alias(name).or_else(|_| self.overlay()?.alias(name))
+        self.overlay().alias(name)
     }
 
     fn aliases(&self) -> Result<Vec<(Name, Arc<Alias>)>, HostError> {
-        self.overlay()?.aliases()
+        self.overlay().aliases()
     }
 }
 
 impl State for BufferedState {
     fn get_for_write(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        self.read(key, |_| {})
+        self.read(key, Access::Write)
     }
 
     fn set(&mut self, key: &Key, record: Record) {

@@ -9,6 +9,7 @@
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::view::{HostError, Record, View};
 
+use super::file_source::FileSource;
 use crate::memtable::{CachedScan, RecordCache, successor};
 use crate::state::SqliteView;
 
@@ -17,26 +18,26 @@ const CACHED_SCAN_BYTES_MAX: usize = if cfg!(any(test, madsim)) { 256 } else { 6
 
 /// A read transaction on a state file.
 pub struct CachedFile<'a> {
-    pub file: SqliteView<'a>,
+    pub file: &'a dyn FileSource,
     pub cache: &'a RecordCache,
-    /// The index of the last entry that the file reflects in this transaction.
+    /// The index of the last entry that the file reflects, unless a flush has just added more.
     pub applied: u64,
 }
 
 impl CachedFile<'_> {
     /// Returns a key's record. Unlike the cache of current records, this also remembers an absence.
     pub fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        let Some(id) = self.id(b'g', key.as_bytes(), &[]) else { return self.file.get(key) };
+        let Some(id) = self.id(b'g', key.as_bytes(), &[]) else { return self.file()?.get(key) };
         if let Some(cached) = self.cache.scan(&id) {
             return Ok(cached.records.first().cloned());
         }
-        let record = self.file.get(key)?;
+        let record = self.file()?.get(key)?;
         let mut found = CachedScan::default();
         if let Some(record) = &record {
             found.push(&[], Some(record.clone()));
         }
         if found.bytes() <= CACHED_SCAN_BYTES_MAX {
-            self.cache.insert_scan(id, found);
+            self.insert(id, found);
         }
         Ok(record)
     }
@@ -90,9 +91,20 @@ impl CachedFile<'_> {
         })?;
         found.is_complete = continues && !found.is_full;
         if found.is_complete || found.last_key().is_some() {
-            self.cache.insert_scan(id, found);
+            self.insert(id, found);
         }
         Ok(())
+    }
+
+    fn file(&self) -> Result<SqliteView<'_>, HostError> {
+        self.file.connection().map(SqliteView)
+    }
+
+    fn insert(&self, id: Key, found: CachedScan) {
+        // The id would name an earlier state of the file, on which other readers still depend.
+        if !self.file.is_ahead() {
+            self.cache.insert_scan(id, found);
+        }
     }
 
     fn scan_file(
@@ -103,9 +115,9 @@ impl CachedFile<'_> {
         visit: &mut dyn FnMut(&[u8], Option<Record>) -> bool,
     ) -> Result<(), HostError> {
         if has_records {
-            self.file.scan(range, reverse, &mut |key, record| visit(key, Some(record)))
+            self.file()?.scan(range, reverse, &mut |key, record| visit(key, Some(record)))
         } else {
-            self.file.scan_keys(range, reverse, &mut |key| visit(key, None))
+            self.file()?.scan_keys(range, reverse, &mut |key| visit(key, None))
         }
     }
 

@@ -14,9 +14,9 @@ use aspen_core::key::{Key, KeyRange};
 use aspen_core::state::Ownership;
 use aspen_core::view::{Alias, Components, HostError, Record, View, clamped_slice};
 use bytes::Bytes;
-use rusqlite::Connection;
 
 use super::cached_file::CachedFile;
+use super::file_source::FileSource;
 use crate::memtable::{Memtable, Memtables, RecordCache, merge, successor};
 use crate::state::SqliteView;
 
@@ -31,10 +31,9 @@ pub struct OverlayView<'a> {
     pub memtables: &'a Memtables,
     /// The record cache, and the revision of this view.
     pub cache: Option<(&'a RecordCache, Revision)>,
-    /// A connection with an open read transaction. If it is `None`, reads that need the state file
-    /// fail.
-    pub db: Option<&'a Connection>,
-    /// The index of the last entry that this transaction sees, if its reads may be cached.
+    /// If this is `None`, reads that need the state file fail.
+    pub db: Option<&'a dyn FileSource>,
+    /// The index of the last entry in the file, if its reads may be cached.
     pub file_applied: Option<u64>,
     /// The keys that scans may visit, during a reshard.
     pub owned: Option<Ownership>,
@@ -116,12 +115,15 @@ impl Tombstones {
 
 impl<'a> OverlayView<'a> {
     fn file(&self) -> Result<SqliteView<'a>, HostError> {
-        self.db.map(SqliteView).ok_or_else(|| HostError::new("reading", "data is not in memory"))
+        match self.db {
+            Some(file) => Ok(SqliteView(file.connection()?)),
+            None => Err(HostError::new("reading", "data is not in memory")),
+        }
     }
 
     fn cached_file(&self) -> Option<CachedFile<'a>> {
         let (cache, _) = self.cache?;
-        Some(CachedFile { file: SqliteView(self.db?), cache, applied: self.file_applied? })
+        Some(CachedFile { file: self.db?, cache, applied: self.file_applied? })
     }
 
     /// Searches the memtables and the record cache. An inner `None` means that the key is absent.
@@ -352,6 +354,7 @@ mod tests {
 
     use aspen_core::ids::LeaseId;
     use proptest::prelude::*;
+    use rusqlite::Connection;
 
     use super::*;
 

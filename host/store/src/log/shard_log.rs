@@ -82,6 +82,11 @@ impl ShardLog {
         self.tail.memory.lock().generation
     }
 
+    /// Returns the last vote that is durable. Raft acts on no vote before that.
+    pub fn saved_vote(&self) -> Option<Vote> {
+        self.tail.memory.lock().vote
+    }
+
     /// Returns the last purged entry.
     pub fn purged(&self) -> Option<LogId> {
         self.tail.memory.lock().purged

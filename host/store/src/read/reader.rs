@@ -20,10 +20,10 @@ use bytes::Bytes;
 use openraft::async_runtime::AsyncRuntime;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::buffer::{BufferedState, Status};
+use crate::buffer::{BufferedState, OverlayView, Status};
 use crate::error::{StoreError, chain};
 use crate::recovery::{self, Divergence};
-use crate::replica::{ApplyObserver, ApplyRequest, MemoryView, Shared};
+use crate::replica::{ApplyObserver, ApplyRequest, LazyFile, MemoryView, Shared};
 use crate::runtime::{Runtime, using_disk};
 use crate::snapshot::{Snapshot, SnapshotFile, SnapshotReceiver};
 use crate::sync::CompletionSender;
@@ -60,6 +60,26 @@ impl StateReader {
             let result = self.shared.checked(result)?;
             self.shared.end_read(transaction).map(|()| result)
         })
+    }
+
+    /// Like [`Self::read_with_locks`], but makes no system call if the records are in memory. `read`
+    /// may run twice, so it must propagate the view's errors.
+    pub fn read_lazily<R>(
+        &self,
+        read: impl Fn(&dyn View, &Locks, Header) -> Result<R, HostError>,
+    ) -> Result<R, HostError> {
+        let memory = MemoryView::new(&self.shared.live.lock());
+        let file = LazyFile::new(&self.shared, &memory);
+        let file_applied = memory.flushed.map(|entry| entry.index);
+        let view = OverlayView { db: Some(&file), file_applied, ..memory.view() };
+        let is_slow = self.shared.latency.is_slow();
+        let result = using_disk(is_slow, || read(&view, &memory.locks, memory.header));
+        if file.is_outdated() {
+            drop(memory);
+            return self.read_with_locks(read);
+        }
+        let result = self.shared.checked(result)?;
+        file.end().map(|()| result)
     }
 
     /// Like [`Self::read`], but returns `None` unless all keys are in memory. `read` must propagate
@@ -345,7 +365,17 @@ impl StateReader {
 
     /// Returns the time that the replica has spent applying entries, in microseconds.
     pub fn apply_micros(&self) -> u64 {
-        self.shared.apply_micros.load(std::sync::atomic::Ordering::Relaxed)
+        self.shared.apply_micros.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of calls that ran ahead of their turn, and whose results were used.
+    pub fn parallel_calls(&self) -> u64 {
+        self.shared.parallel_calls.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of calls that ran ahead of their turn, and had to run again.
+    pub fn repeated_calls(&self) -> u64 {
+        self.shared.repeated_calls.load(Ordering::Relaxed)
     }
 
     /// Returns the progress of the state hash requested by the [`Command::Verify`] at `index`.

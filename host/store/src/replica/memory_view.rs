@@ -7,11 +7,15 @@ use aspen_core::two_phase::Locks;
 
 use crate::buffer::{LiveState, OverlayView};
 use crate::memtable::{Memtables, RecordCache};
+use crate::types::LogId;
 
 /// The memtables and cached records as of one batch.
 pub struct MemoryView {
-    memtables: Memtables,
-    cache: RecordCache,
+    pub memtables: Memtables,
+    pub cache: RecordCache,
+    /// The memtables have the writes of the entries after `flushed`, up to `applied`.
+    pub flushed: Option<LogId>,
+    pub applied: Option<LogId>,
     pub header: Header,
     pub locks: Arc<Locks>,
     /// See [`LiveState::generation`].
@@ -23,6 +27,8 @@ impl MemoryView {
         Self {
             memtables: live.memtables(),
             cache: live.cache.clone(),
+            flushed: live.flushed(),
+            applied: live.status.applied,
             header: live.status.header,
             locks: live.locks.clone(),
             generation: live.generation(),

@@ -73,12 +73,14 @@ impl ReadTransaction {
         &self.db
     }
 
-    /// Ends the transaction. Returns the state file's number and the connection, which can be
-    /// reused.
-    pub fn end(self) -> Result<(u64, Connection), HostError> {
-        let end = self.db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
-        end.map_err(|error| HostError::new("ending a read", error))?;
-        Ok((self.number, self.db))
+    /// Returns the last entry in the state file.
+    pub fn reached(&self) -> Option<LogId> {
+        self.reached
+    }
+
+    /// Returns the state file's number, and the connection with its open transaction.
+    pub fn into_connection(self) -> (u64, Connection) {
+        (self.number, self.db)
     }
 }
 

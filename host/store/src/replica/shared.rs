@@ -53,6 +53,10 @@ pub struct Shared {
     pub batched: AtomicU64,
     /// The time spent applying entries, in microseconds.
     pub apply_micros: AtomicU64,
+    /// The calls that ran ahead of their turn, and whose results were used.
+    pub parallel_calls: AtomicU64,
+    /// The calls that ran ahead of their turn, and had to run again.
+    pub repeated_calls: AtomicU64,
     /// Flush durations, in microseconds.
     pub flush_times: Mutex<Histogram>,
     /// Snapshot copy durations, in microseconds.
@@ -95,6 +99,8 @@ impl Shared {
             calls,
             batched: AtomicU64::new(0),
             apply_micros: AtomicU64::new(0),
+            parallel_calls: AtomicU64::new(0),
+            repeated_calls: AtomicU64::new(0),
             flush_times: Mutex::default(),
             snapshot_times: Mutex::default(),
             verifications,
@@ -178,7 +184,14 @@ impl Shared {
 
     /// Ends a read and keeps the connection for reuse, unless the state file has been replaced.
     pub fn end_read(&self, transaction: ReadTransaction) -> Result<(), HostError> {
-        let (number, db) = transaction.end()?;
+        let (number, db) = transaction.into_connection();
+        self.end_transaction(number, db)
+    }
+
+    /// Like [`Self::end_read`], for a connection to state file `number`.
+    pub(super) fn end_transaction(&self, number: u64, db: Connection) -> Result<(), HostError> {
+        let end = db.prepare_cached("COMMIT").and_then(|mut end| end.execute([]));
+        end.map_err(|error| HostError::new("ending a read", error))?;
         let live = self.live.lock();
         if number == live.file.number && !self.is_closing() {
             let evicted = self.memory.keep_connection((self.id, number), db);

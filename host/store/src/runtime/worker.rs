@@ -38,7 +38,8 @@ const POOL_THREADS_PER_CORE: usize = 2;
 const POOL_THREADS_MIN: usize = 4;
 
 /// A thread pool for workers. An apply worker may wait for a flush worker, and either may wait for
-/// a reader. No other worker may wait for a pooled worker.
+/// a reader. An apply worker may also wait for a call that has started on the speculation pool. No
+/// other worker may wait for a pooled worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pool {
     /// Applies entries.
@@ -49,11 +50,13 @@ pub enum Pool {
     Read,
     /// Runs functions that are not invoked by a log entry, and computes state hashes.
     Background,
+    /// Runs the calls of a batch ahead of their turn, for an apply worker.
+    Speculation,
 }
 
 /// The threads of each pool that has been used.
 #[cfg(not(madsim))]
-static STARTED: Mutex<[Option<Arc<Threads>>; 4]> = Mutex::new([const { None }; 4]);
+static STARTED: Mutex<[Option<Arc<Threads>>; 5]> = Mutex::new([const { None }; 5]);
 
 #[cfg(not(madsim))]
 thread_local! {
@@ -178,28 +181,36 @@ pub fn spawn_worker(
 impl Pool {
     /// Drives `future` on the threads of the pool.
     pub fn spawn(self, future: impl Future<Output = ()> + Send + 'static) -> io::Result<Worker> {
-        use crate::limits;
+        let (future, ended) = report_exit(future);
+        self.threads()?.spawn(future);
+        Ok(Worker { ended: Some(ended), thread: WorkerThread::Pooled(self) })
+    }
+
+    /// Runs `work` on a thread of the pool, unless none can be started. Nothing may depend on it.
+    pub(crate) fn offer(self, work: impl FnOnce() + Send + 'static) {
+        if let Ok(threads) = self.threads() {
+            threads.spawn(async move { work() });
+        }
+    }
+
+    fn threads(self) -> io::Result<Arc<Threads>> {
+        use crate::limits::{APPLY_STACK_BYTES, READER_THREADS, SPECULATION_THREADS};
 
         let mut started = STARTED.lock();
-        let threads = match &mut started[self as usize] {
-            Some(threads) => threads,
-            none => {
-                let (name, stack_bytes) = match self {
-                    Pool::Apply => ("aspen-apply", limits::APPLY_STACK_BYTES),
-                    Pool::Flush => ("aspen-flush", FLUSH_STACK_BYTES),
-                    Pool::Read => ("aspen-read", FLUSH_STACK_BYTES),
-                    Pool::Background => ("aspen-backg", limits::APPLY_STACK_BYTES),
-                };
-                let cores = thread::available_parallelism().map_or(1, usize::from);
-                let least =
-                    if self == Pool::Read { limits::READER_THREADS } else { POOL_THREADS_MIN };
-                let count = (POOL_THREADS_PER_CORE * cores).max(least);
-                none.insert(Threads::start(name, count, stack_bytes, move || POOL.set(Some(self)))?)
-            }
+        if let Some(threads) = &started[self as usize] {
+            return Ok(threads.clone());
+        }
+        let (name, stack_bytes, least) = match self {
+            Pool::Apply => ("aspen-apply", APPLY_STACK_BYTES, POOL_THREADS_MIN),
+            Pool::Flush => ("aspen-flush", FLUSH_STACK_BYTES, POOL_THREADS_MIN),
+            Pool::Read => ("aspen-read", FLUSH_STACK_BYTES, READER_THREADS),
+            Pool::Background => ("aspen-backg", APPLY_STACK_BYTES, POOL_THREADS_MIN),
+            Pool::Speculation => ("aspen-call", APPLY_STACK_BYTES, SPECULATION_THREADS),
         };
-        let (future, ended) = report_exit(future);
-        threads.spawn(future);
-        Ok(Worker { ended: Some(ended), thread: WorkerThread::Pooled(self) })
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let count = (POOL_THREADS_PER_CORE * cores).max(least);
+        let threads = Threads::start(name, count, stack_bytes, move || POOL.set(Some(self)))?;
+        Ok(started[self as usize].insert(threads).clone())
     }
 
     /// Makes every thread of every pool call `task`, when it is next between workers.
@@ -214,6 +225,13 @@ impl Pool {
     /// Drives `future` as a task of the simulated node.
     pub fn spawn(self, future: impl Future<Output = ()> + Send + 'static) -> io::Result<Worker> {
         spawn_worker("", 0, future)
+    }
+
+    /// Runs `work` at once or never, at random. These are the extremes of a thread's timing.
+    pub(crate) fn offer(self, work: impl FnOnce() + Send + 'static) {
+        if rand::random_bool(0.3) {
+            work();
+        }
     }
 
     /// Does nothing, because the simulator has no threads.

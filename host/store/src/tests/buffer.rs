@@ -205,7 +205,7 @@ fn storage_flushed_records_are_read_from_the_cache() {
     let cached = || reader.read_memory(|view, _| view.get(&key));
     assert_eq!(cached(), Some(Some(record.clone())));
     // The cache now holds a newer record, so the reader must read from the state file.
-    state.cache.insert(&key, &Record { mod_revision: revision.next(), ..record.clone() });
+    state.stored.cache.insert(&key, &Record { mod_revision: revision.next(), ..record.clone() });
     assert_eq!(cached(), None);
     assert_eq!(reader.read(|view, _| view.get(&key)).unwrap(), Some(record));
 }
@@ -216,7 +216,7 @@ fn uncached_state(value_bytes: usize) -> (Parts, Vec<Key>, Record) {
     let value = Value::new(vec![1; value_bytes]).unwrap();
     let keys = Vec::from_iter((1..=64).map(|number| Key::new([number]).unwrap()));
     let record = Record::written(None, value, Revision::new(1), LeaseId::NONE);
-    parts.state.cache.resize(0);
+    parts.state.stored.cache.resize(0);
     keys.iter().for_each(|key| parts.state.set(key, record.clone()));
     parts.flush();
     (parts, keys, record)
@@ -286,16 +286,16 @@ fn storage_prefetch_leaves_corruption_for_apply_to_report() {
 #[test]
 fn storage_loaded_records_are_cached_unless_a_flush_has_begun() {
     let (mut parts, keys, record) = uncached_state(1);
-    parts.state.cache.resize(32 << 20);
+    parts.state.stored.cache.resize(32 << 20);
     let memory = MemoryView::new(&parts.reader.shared.live.lock());
     let loaded = block_on(parts.reader.load(&memory, &keys[..1])).unwrap();
     assert_eq!(loaded.get(&keys[0]), Some(&Some(record.clone())));
-    assert_eq!(parts.state.cache.get(&keys[0]), Some(record));
+    assert_eq!(parts.state.stored.cache.get(&keys[0]), Some(record));
     parts.state.remove(&keys[1]);
     parts.state.commit().unwrap();
     let _flush = parts.state.flush();
     assert!(block_on(parts.reader.load(&memory, &keys[1..2])).is_none());
-    assert_eq!(parts.state.cache.get(&keys[1]), None);
+    assert_eq!(parts.state.stored.cache.get(&keys[1]), None);
 }
 
 #[test]

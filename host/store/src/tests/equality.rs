@@ -42,7 +42,7 @@ enum Pause {
     Snapshot,
 }
 
-fn key() -> impl Strategy<Value = Key> {
+pub fn key() -> impl Strategy<Value = Key> {
     vec(prop_oneof![Just(0u8), Just(b'a'), Just(0xff)], 1..4).prop_map(|k| Key::new(k).unwrap())
 }
 
@@ -126,7 +126,7 @@ fn change(change: CatalogChange) -> Command {
     Command::ChangeCatalog(CheckedChange::new(change, CatalogVersion::new(u64::MAX)).into())
 }
 
-fn deploy(alias: Name, bytes: &[u8], source: Source, canary: Option<u8>) -> Command {
+pub fn deploy(alias: Name, bytes: &[u8], source: Source, canary: Option<u8>) -> Command {
     let component = ComponentHash::of(bytes);
     let allow = Allow::default();
     let deployment = Deployment { alias, component, source, canary, allow, is_dry_run: false };
@@ -160,7 +160,7 @@ fn pinned() -> impl Strategy<Value = Call> {
     })
 }
 
-fn command() -> impl Strategy<Value = Command> {
+pub fn command() -> impl Strategy<Value = Command> {
     let otherwise = proptest::option::weighted(0.3, vec(operation(), 0..3));
     let parts = (vec(read(), 0..2), vec(operation(), 0..4), otherwise, any::<bool>());
     let transact = parts.prop_map(|(reads, then, otherwise, return_values)| {
@@ -225,7 +225,7 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-fn request() -> impl Strategy<Value = Option<RequestId>> {
+pub fn request() -> impl Strategy<Value = Option<RequestId>> {
     // A few sessions with widely spaced sequence numbers produce duplicates, expired requests and
     // slot collisions in the deduplication window.
     let sequence = prop_oneof![1..6u64, Just(1024 + 3), Just(2048 + 3), Just(u64::MAX)];
@@ -276,7 +276,7 @@ fn content(view: &dyn View, reverse: bool) -> Content {
     (records, aliases)
 }
 
-fn check(reader: &StateReader, model: &Model) {
+pub fn check(reader: &StateReader, model: &Model) {
     let sqlite = |reverse| {
         let read = |view: &dyn View, header: Header| Ok((content(view, reverse), header));
         reader.read(read).unwrap()

@@ -12,7 +12,7 @@ use openraft::storage::RaftStateMachine;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{apply, close_state, crashed_copy, log_id, open_bounded, open_state, put, run, value};
-use crate::apply::ApplyWorker;
+use crate::apply::{ApplyWorker, Policy};
 use crate::buffer::{BufferedState, Flusher, LiveState};
 use crate::recovery::recover;
 use crate::replica::{ApplyRequest, Shared};
@@ -186,6 +186,7 @@ fn storage_apply_waits_when_the_flusher_is_behind() {
         vacuum_waiter: None,
         copying: None,
         functions: Arc::new(NoFunctions),
+        policy: Policy::new(Default::default()),
         requests,
         alive: mpsc::channel(1).1,
     };

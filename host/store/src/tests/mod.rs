@@ -12,6 +12,7 @@ mod fuzz_snapshot;
 mod journal;
 mod log;
 mod panics;
+mod parallel;
 mod pinned;
 mod raft;
 mod recovery;
@@ -149,7 +150,16 @@ fn config(dir: &Path, purged: Option<LogId>) -> StateConfig {
     let shard = SHARD;
     let identity = ME;
     let generation = Default::default();
-    StateConfig { dir, shard, router, generation, identity, purged, memory: Default::default() }
+    StateConfig {
+        dir,
+        shard,
+        router,
+        generation,
+        identity,
+        purged,
+        memory: Default::default(),
+        threads: Default::default(),
+    }
 }
 
 /// Copies an open state's files as a crash would leave them. The WAL only grows during the copy, so

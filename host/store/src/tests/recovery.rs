@@ -293,6 +293,7 @@ fn storage_foreign_state_is_rejected_unmodified() {
             let router = ShardRouter::new(1).unwrap();
             let config = StateConfig {
                 memory: Default::default(),
+                threads: Default::default(),
                 dir: dir.path().join("s0"),
                 shard: SHARD,
                 router,

@@ -92,6 +92,7 @@ fn process_snapshot_waits_if_another_process_takes_its_disk_space() {
         identity: Identity { cluster: 1, node: NodeId::new(1) },
         purged: None,
         memory: Default::default(),
+        threads: Default::default(),
     };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
     let log_directory = tempfile::tempdir().unwrap();

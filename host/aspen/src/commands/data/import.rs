@@ -29,8 +29,8 @@ use crate::commands::common::serving::keep_files_private;
 use crate::commands::keys::Force;
 use crate::failure::Failure;
 use crate::print::{emit, progress_bar};
+use aspen_core::limits::SHARDS_DEFAULT;
 use aspen_server::join::init_filled;
-use aspen_server::server::default_shards;
 
 const IMPORT_HELP: &str = "\
 Each line has a `key` and a `value`, given as a string or as {\"hex\": \"00ff\"}. Other fields are
@@ -63,7 +63,7 @@ pub struct Import {
     /// import completes.
     #[arg(long)]
     pub data: Option<PathBuf>,
-    /// Number of shards in the new cluster (1 to 256) [default: one per four cores, from 1 to 8]
+    /// Number of shards in the new cluster (1 to 256) [default: 1]
     #[arg(long, requires = "data")]
     pub shards: Option<u16>,
     /// Print the number of keys written and skipped as JSON.
@@ -109,7 +109,7 @@ pub async fn bootstrap(data: &Path, options: &Import) -> Result<(), Failure> {
         };
         unless_disk_fails(node, work).await
     };
-    let shards = options.shards.unwrap_or_else(|| default_shards(1));
+    let shards = options.shards.unwrap_or(SHARDS_DEFAULT);
     let filled = init_filled(data, shards, REPLICATION_FACTOR_DEFAULT, fill).await;
     report(options, filled?, &notes)?;
     eprintln!("start the cluster: aspen node --data {}", data.display());

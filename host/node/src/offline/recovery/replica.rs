@@ -87,6 +87,7 @@ impl RecoveredShard {
             identity: source.identity.store(),
             purged: log.purged(),
             memory: Default::default(),
+            threads: Default::default(),
         };
         let state = Replay::resume(config.clone()).map_err(io::Error::other)?;
         // If the log is behind the state, it has been superseded by a snapshot and there is nothing

@@ -122,6 +122,7 @@ impl Logs {
                     identity: identity.store(),
                     purged: None,
                     memory: Default::default(),
+                    threads: Default::default(),
                 });
                 block_on(shard_log.purge(committed)).unwrap();
             }
