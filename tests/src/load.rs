@@ -15,7 +15,7 @@ use aspen_client::{Client, Options, Ticket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::history::{History, Recorder, Report, Workload, check};
+use crate::history::{History, Outcome, Recorder, Report, Workload, check};
 
 /// How long clients may make no progress before the test fails. Far longer than any election.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -49,6 +49,8 @@ struct Progress {
     steps: usize,
     /// Number of acknowledged increments.
     acknowledged: usize,
+    /// Number of steps whose transaction committed.
+    committed: usize,
 }
 
 /// A set of running clients.
@@ -71,7 +73,8 @@ impl Load {
             let client = load.connect(temper).await;
             let workload = Workload::new(client.clone(), load.recorder.clone(), process, 1);
             let count = Count::new(process);
-            let worker = Worker { client, workload, count, temper, rest };
+            let recorder = load.recorder.clone();
+            let worker = Worker { process, client, workload, recorder, count, temper, rest };
             load.clients.spawn(worker.work(load.progress.clone(), load.stop.subscribe()));
         }
         load
@@ -94,10 +97,15 @@ impl Load {
         self.wait_for(|progress| progress.steps >= wanted).await;
     }
 
-    /// Waits for `count` more acknowledged increments, which shows that the cluster is available.
+    /// Waits for `count` more acknowledged increments and as many committed transactions, which
+    /// shows that the cluster is available.
     pub async fn acknowledged(&self, count: usize) {
-        let wanted = self.progress.borrow().acknowledged + count;
-        self.wait_for(|progress| progress.acknowledged >= wanted).await;
+        let before = *self.progress.borrow();
+        let is_done = |now: &Progress| {
+            now.acknowledged >= before.acknowledged + count
+                && now.committed >= before.committed + count
+        };
+        self.wait_for(is_done).await;
     }
 
     async fn wait_for(&self, is_done: impl Fn(&Progress) -> bool) {
@@ -127,8 +135,10 @@ impl Load {
 
 /// The state of one load-generating client.
 struct Worker {
+    process: u64,
     client: Client,
     workload: Workload,
+    recorder: Recorder,
     count: Count,
     temper: Temper,
     rest: Duration,
@@ -155,8 +165,11 @@ impl Worker {
                 acknowledged = work => usize::from(acknowledged),
                 _ = is_late, if self.temper == Temper::Stopped => 0,
             };
+            let outcome = self.recorder.last(self.process).map(|last| last.outcome);
             progress.send_modify(|progress| {
                 progress.steps += 1;
+                progress.committed +=
+                    usize::from(matches!(outcome, Some(Outcome::Committed { .. })));
                 progress.acknowledged += acknowledged;
             });
             tokio::time::sleep(self.rest).await;

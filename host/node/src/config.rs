@@ -99,7 +99,8 @@ pub struct NodeOptions {
     /// is limited to [`APPLY_THREADS_MAX`](aspen_store::APPLY_THREADS_MAX). With 1, apply is serial.
     pub apply_threads: Option<usize>,
     /// If true, a leader serves linearizable reads by its lease, without asking a quorum. This is
-    /// safe only if no node's monotonic clock runs twice as fast as this node's.
+    /// safe only if all nodes have the same [`Timing`], and no node's monotonic clock runs twice as
+    /// fast as this node's. That clock may stop while the machine is suspended.
     pub lease_reads: bool,
 }
 

@@ -100,7 +100,7 @@ pub struct ApplyActivity {
     pub micros: u64,
     /// The calls that ran in parallel with others, and whose results were used.
     pub parallel_calls: u64,
-    /// The calls that ran in parallel with others, and had to run again after a conflict.
+    /// The calls that ran in parallel with others, and whose results were discarded.
     pub repeated_calls: u64,
 }
 

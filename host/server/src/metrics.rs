@@ -218,7 +218,7 @@ impl Nodes {
         let help = "Function calls that ran in parallel with others.";
         let calls = replicas.iter().map(|(of, apply)| (of.clone(), apply.parallel_calls));
         counters(out, "replica_parallel_calls", help, calls)?;
-        let help = "Function calls that ran in parallel, and then again because of a conflict.";
+        let help = "Function calls that ran in parallel, and were then repeated or refused.";
         let calls = replicas.iter().map(|(of, apply)| (of.clone(), apply.repeated_calls));
         counters(out, "replica_repeated_calls", help, calls)?;
         let mut gauge = |name, help, value: fn(&NodeActivity) -> f64| {

@@ -53,6 +53,11 @@ impl Hosts {
         let disks = Vec::from_iter((0..NODES).map(|host| processes.disk(host)));
         processes.configure = Box::new(move |host, command| {
             command.envs(bug.map(|bug| ("ASPEN_INJECTED_BUG", bug)));
+            // Serial and parallel replicas must agree, and so must reads by quorum and by lease.
+            command.args(["--apply-threads", ["1", "2", "16"][host % 3]]);
+            if host % 2 == 1 {
+                command.arg("--lease-reads");
+            }
             command.env("LD_PRELOAD", &faketime);
             command.env("FAKETIME_TIMESTAMP_FILE", disks[host].with_extension("clock"));
             let flags = ["FAKETIME_CACHE_DURATION", "FAKETIME_DONT_FAKE_MONOTONIC", "NO_FAKE_STAT"];

@@ -7,13 +7,15 @@
 //!
 //! A thread that waits for a result also sends the request and receives the response, so a call
 //! needs no other thread. Guarantees that connections, leases and watches make progress between
-//! calls: a background thread takes over when no call has started for [`TAKEOVER_DELAY`].
+//! calls: a background thread takes over when no call has had to wait for [`TAKEOVER_DELAY`].
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
 use std::thread::{self, Thread};
 use std::time::Duration;
 
@@ -55,9 +57,17 @@ impl CallerRuntime {
     /// Runs the runtime on this thread until `work` ends. Returns `None` after `limit`. If another
     /// caller is running the runtime, this thread runs only `work`.
     pub fn wait<F: Future>(&self, work: F, limit: Duration) -> Option<F::Output> {
-        self.shared.waits.fetch_add(1, Relaxed);
-        self.shared.caller_arrived.notify_waiters();
-        self.shared.runtime.block_on(async { timeout(limit, work).await.ok() })
+        self.shared.runtime.block_on(async {
+            // A result that is ready, such as a buffered event, makes the runtime run nothing
+            // else. It must therefore not keep the background thread away.
+            let mut work = pin!(work);
+            if let Poll::Ready(result) = poll_fn(|cx| Poll::Ready(work.as_mut().poll(cx))).await {
+                return Some(result);
+            }
+            self.shared.waits.fetch_add(1, Relaxed);
+            self.shared.caller_arrived.notify_waiters();
+            timeout(limit, work).await.ok()
+        })
     }
 
     /// Runs `work` in the background at once, for a caller that must not block its thread.

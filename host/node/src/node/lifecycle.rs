@@ -343,13 +343,14 @@ impl ShardedRaftNode {
         restored: &CatalogUpdate,
         bytes: Bytes,
     ) -> Result<(), ErrorReply> {
-        catalog::restore_component(&self.features.node, restored, bytes).await
+        // Without the box, a caller's future nests deeper than the compiler allows.
+        Box::pin(catalog::restore_component(&self.features.node, restored, bytes)).await
     }
 
     /// Installs the restored catalog on every shard. An alias loses the components that have not
     /// been restored.
     pub async fn activate_catalog(&self) -> Result<(), ErrorReply> {
-        catalog::activate(&self.features.node).await
+        Box::pin(catalog::activate(&self.features.node)).await
     }
 
     pub(crate) fn local(&self) -> &Arc<LocalNode> {

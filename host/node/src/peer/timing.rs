@@ -4,8 +4,9 @@
 //! node's own longest measurement. The latter lets a cluster without a leader elect one. A late
 //! response to a heartbeat raises it briefly, because a queue can fill faster than pings notice.
 //!
-//! Guarantees that timeouts are never shorter than configured. Safety does not depend on them. Out
-//! of scope: measuring and replicating (`replication/round_trips.rs`).
+//! Guarantees that timeouts are never shorter than configured. The safety of lease reads depends on
+//! that, and nothing else does. Out of scope: measuring and replicating
+//! (`replication/round_trips.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -25,7 +25,8 @@ const BUSY_PERCENT: u64 = 75;
 /// The share of a shard's commits above which their tag is the cause of its load, in percent.
 const HOT_PERCENT: u64 = 50;
 
-/// About how many single-shard commits one cross-shard commit costs (`docs/transfers.md`).
+/// About how many single-shard commits one cross-shard commit costs. Compare the output of
+/// `make bench ARGS=shards`.
 const CROSS_SHARD_COST: u64 = 3;
 
 /// The share of commits that write several tags above which doubling the shards gains nothing, in

@@ -206,7 +206,7 @@ fn any_request() -> impl Strategy<Value = Request> {
     let lock = (key(), any::<u64>()).prop_map(|(key, nonce)| {
         let txn = TxnId::of_client(Timestamp::new(1), nonce);
         let part = Transact::writes([WriteOp::Delete { key }]);
-        Command::Prepare(Prepare::of(txn, Owner::ADMIN, part).into())
+        Command::Prepare(Prepare::of(txn, Owner::ADMIN, part))
     });
     let command = prop_oneof![60 => call, 15 => command(), 1 => lock, 1 => Just(Command::Verify)];
     let id = prop_oneof![5 => Just(None), 1 => request()];

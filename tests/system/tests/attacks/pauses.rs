@@ -6,14 +6,16 @@
 
 use std::time::Duration;
 
-use aspen_testbed::Signal;
+use aspen_core::ids::Name;
+use aspen_testbed::{Cluster, Signal};
 use aspen_tests::history::Choices;
 use aspen_tests::load::{Load, must_be_good};
 use tokio_real as tokio;
 
-use crate::attacks::nodes::{NODES, connect, leader_among, start};
+use crate::attacks::nodes::{ASPEN, NODES, connect, leader_among, start};
 
 const ROUNDS: u64 = 18;
+const TRANSFERS: usize = 4;
 /// Number of increments that must be acknowledged before the next pause.
 const ACKNOWLEDGED: usize = 25;
 const CLIENTS: u64 = 6;
@@ -47,7 +49,48 @@ impl Victims {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn process_cluster_paused_nodes_serve_no_stale_reads() {
-    let mut nodes = start();
+    pause_under_load(start(), "paused").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn process_cluster_paused_nodes_serve_no_stale_reads_by_lease() {
+    pause_under_load(start_with_leases(), "paused-with-leases").await;
+}
+
+/// A transfer elects the next leader long before the lease of the previous one would end.
+#[tokio::test(flavor = "multi_thread")]
+async fn process_cluster_leadership_transfers_end_the_lease() {
+    let nodes = start_with_leases();
+    let load = Load::start(nodes.ticket().unwrap(), CLIENTS, Duration::ZERO).await;
+    let client = connect(&nodes).await;
+    for round in 1..=TRANSFERS {
+        load.acknowledged(ACKNOWLEDGED).await;
+        let next = round % NODES;
+        client.admin().set_leader_zones(&[Name::new(zone(next)).unwrap()]).await.unwrap();
+        leader_among(&client, &[next]).await;
+    }
+    load.acknowledged(ACKNOWLEDGED).await;
+    client.close().await;
+    let history = load.finish().await;
+    nodes.wait_for_equal_replicas().unwrap();
+    must_be_good(env!("CARGO_TARGET_TMPDIR"), "transferred", &history);
+}
+
+/// Starts nodes that read by lease, each in its own zone.
+fn start_with_leases() -> Cluster {
+    let mut nodes = Cluster::new(ASPEN, NODES).unwrap();
+    nodes.configure = Box::new(|node, command| {
+        command.args(["--lease-reads", "--zone", &zone(node)]);
+    });
+    nodes.bootstrap(1).unwrap();
+    nodes
+}
+
+fn zone(node: usize) -> String {
+    format!("zone-{node}")
+}
+
+async fn pause_under_load(mut nodes: Cluster, name: &str) {
     let load = Load::start(nodes.ticket().unwrap(), CLIENTS, Duration::from_millis(5)).await;
     let (client, mut choices) = (connect(&nodes).await, Choices::new(18));
     let all: Vec<usize> = (0..NODES).collect();
@@ -78,6 +121,6 @@ async fn process_cluster_paused_nodes_serve_no_stale_reads() {
     client.close().await;
     let history = load.finish().await;
     nodes.wait_for_equal_replicas().unwrap();
-    let report = must_be_good(env!("CARGO_TARGET_TMPDIR"), "paused", &history);
+    let report = must_be_good(env!("CARGO_TARGET_TMPDIR"), name, &history);
     assert!(report.committed > ROUNDS as usize * ACKNOWLEDGED, "{report}");
 }

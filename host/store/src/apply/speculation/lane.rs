@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use aspen_core::apply::{Context, evaluate_ahead};
-use aspen_core::function::{Call, CallResult, Functions};
+use aspen_core::function::{Call, CallEnd, CallResult, Functions};
 use aspen_core::ids::{ComponentHash, LeaseId, Revision};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::transaction::WriteOp;
@@ -22,6 +22,10 @@ use crate::replica::MemoryView;
 /// holds about 30,000 reads.
 const READ_LOG_BYTES_MAX: usize = 4 << 20;
 
+/// The size of the replaced records that a result keeps. Deleting a key costs the same fuel however
+/// large its value is, so one call can replace gigabytes.
+const REPLACED_BYTES_MAX: usize = 256 << 10;
+
 /// A call, with the inputs that it is expected to have at its turn.
 pub struct PlannedCall {
     pub call: Call,
@@ -34,8 +38,8 @@ pub struct Speculated {
     pub component: ComponentHash,
     pub result: CallResult,
     pub reads: ReadLog,
-    /// The records that the writes replace, as they were before the batch, in key order. The apply
-    /// worker would otherwise have to read them again.
+    /// The first records that the writes replace, as they were before the batch, in key order. The
+    /// apply worker would otherwise have to read them again.
     pub replaced: Vec<(Key, Option<Record>)>,
     pub took: Duration,
 }
@@ -53,6 +57,26 @@ struct LaneView<'a> {
     file: &'a dyn FileSource,
     overlay: OverlayView<'a>,
     reads: RefCell<ReadLog>,
+}
+
+impl Speculated {
+    /// Returns the memory that the result uses.
+    pub fn bytes(&self) -> usize {
+        let mut bytes = self.reads.bytes();
+        bytes += self.result.writes.iter().map(WriteOp::bytes).sum::<usize>();
+        bytes += self.result.log.iter().map(String::len).sum::<usize>();
+        if let CallEnd::Returned(value) | CallEnd::Aborted(value) = &self.result.end {
+            bytes += value.len();
+        }
+        for (key, record) in &self.replaced {
+            bytes += record_bytes(key, record.as_ref());
+        }
+        bytes
+    }
+}
+
+fn record_bytes(key: &Key, record: Option<&Record>) -> usize {
+    key.as_bytes().len() + record.map_or(0, |record| record.value.as_bytes().len())
 }
 
 impl Lane {
@@ -78,13 +102,17 @@ impl Lane {
         let reads = view.reads.into_inner();
 
         let mut replaced = Vec::with_capacity(result.writes.len());
+        let mut replaced_bytes = 0;
         for write in &result.writes {
             let key = write.key();
             let old = match self.writes.get(key) {
                 Some(record) => record.clone(),
                 None => {
                     let record = self.get_before(key, Access::Write, before, file)?;
-                    replaced.push((key.clone(), record.clone()));
+                    replaced_bytes += record_bytes(key, record.as_ref());
+                    if replaced_bytes <= REPLACED_BYTES_MAX {
+                        replaced.push((key.clone(), record.clone()));
+                    }
                     record
                 }
             };

@@ -26,7 +26,7 @@ const CALL_TIME_MAX: Duration = Duration::from_micros(500);
 /// The weight of a call in the mean is one in this many.
 const SMOOTHING: u32 = 32;
 
-/// Number of batches that run serially after one in which most calls had to be repeated.
+/// Number of batches that run serially after one that wasted most of its calls' time.
 const CONFLICT_PAUSE_BATCHES: u32 = 32;
 
 /// The threads that apply entries on a node. Clones share them, so that shards which are busy at
@@ -106,9 +106,9 @@ impl Policy {
         self.has_calls = true;
     }
 
-    /// Records how many results of a parallel batch were used, and how many were not.
-    pub(super) fn record_batch(&mut self, used: u64, repeated: u64) {
-        if repeated > used {
+    /// Records the time of the calls whose results a parallel batch used, and of the others.
+    pub(super) fn record_batch(&mut self, used: Duration, wasted: Duration) {
+        if wasted > used {
             self.paused_batches = CONFLICT_PAUSE_BATCHES;
         }
     }
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn conflicts_pause_parallel_batches() {
         let mut policy = after_calls(8, 150);
-        policy.record_batch(1, 9);
+        policy.record_batch(Duration::from_millis(1), Duration::from_millis(9));
         let mut serial = 0;
         while !policy.begin_batch(10) {
             policy.record_call(Duration::from_micros(150));

@@ -15,7 +15,6 @@ use aspen_core::function::Functions;
 use aspen_core::panic::catch;
 use aspen_core::state::{Header, State};
 use aspen_core::sync::{Condvar, Mutex, MutexGuard};
-use aspen_core::transaction::WriteOp;
 
 use super::lane::{Lane, PlannedCall, Speculated};
 use super::plan::{Plan, Position};
@@ -38,8 +37,14 @@ pub struct Speculation {
     batch: Arc<Batch>,
     /// The header before the batch.
     header: Header,
-    used: u64,
-    repeated: u64,
+    /// The calls whose results were valid.
+    used: Work,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Work {
+    calls: u64,
+    time: Duration,
 }
 
 /// What the worker and the helpers share.
@@ -73,6 +78,8 @@ struct Schedule {
     starting: usize,
     /// Helpers that have the environment.
     active: usize,
+    /// The calls that have produced a result, and the size of the results.
+    done: Work,
     bytes: usize,
 }
 
@@ -111,12 +118,13 @@ impl Speculation {
             is_worker_waiting: false,
             starting: 0,
             active: 0,
+            done: Work::default(),
             bytes: 0,
         };
         let threads = policy.threads.clone();
         let batch =
             Batch { plan, threads, schedule: Mutex::new(schedule), changed: Condvar::default() };
-        Some(Speculation { batch: Arc::new(batch), header, used: 0, repeated: 0 })
+        Some(Speculation { batch: Arc::new(batch), header, used: Work::default() })
     }
 
     /// Returns the result of the call at `position` and the time that it ran, if running it on
@@ -129,19 +137,20 @@ impl Speculation {
         let number = self.batch.plan.number_of(position)?;
         let speculated = self.batch.take(number)?;
         if !self.is_valid(&self.batch.plan.steps[number].planned, &speculated, state) {
-            self.repeated += 1;
             return None;
         }
-        self.used += 1;
+        self.used.add(&speculated);
         state.expect_writes(speculated.replaced);
         Some(((speculated.component, speculated.result), speculated.took))
     }
 
     /// Ends the batch. Must be called before it is committed.
     pub fn finish(self, policy: &mut Policy, shared: &Shared) {
-        policy.record_batch(self.used, self.repeated);
-        shared.parallel_calls.fetch_add(self.used, Relaxed);
-        shared.repeated_calls.fetch_add(self.repeated, Relaxed);
+        // A result is also wasted if its call was refused at its turn. No caller pays for that.
+        let done = self.batch.stop().done;
+        policy.record_batch(self.used.time, done.time.saturating_sub(self.used.time));
+        shared.parallel_calls.fetch_add(self.used.calls, Relaxed);
+        shared.repeated_calls.fetch_add(done.calls - self.used.calls, Relaxed);
     }
 
     fn is_valid(&self, planned: &PlannedCall, ran: &Speculated, state: &BufferedState) -> bool {
@@ -180,15 +189,21 @@ impl Speculation {
 
 impl Drop for Speculation {
     fn drop(&mut self) {
-        let mut schedule = self.batch.schedule.lock();
-        schedule.environment = None;
-        while schedule.active > 0 {
-            schedule = self.batch.wait(schedule);
-        }
+        drop(self.batch.stop());
     }
 }
 
 impl Batch {
+    /// Starts no more calls, and waits for the helpers.
+    fn stop(&self) -> MutexGuard<'_, Schedule> {
+        let mut schedule = self.schedule.lock();
+        schedule.environment = None;
+        while schedule.active > 0 {
+            schedule = self.wait(schedule);
+        }
+        schedule
+    }
+
     /// Returns the result of call `number` to the worker, or `None` if there will be none.
     fn take(self: &Arc<Self>, number: usize) -> Option<Speculated> {
         let mut schedule = self.schedule.lock();
@@ -267,11 +282,14 @@ impl Batch {
         // After an error or a panic, the worker runs the call and reports the fault with its entry.
         let ran = catch(|| lane.run(&step.planned, &**functions, before, file));
         let result = if let Ok(Ok(result)) = ran { result } else { None };
-        let bytes = result.as_ref().map_or(0, memory_of);
+        let bytes = result.as_ref().map_or(0, Speculated::bytes);
         // A lane that has ended is freed here, outside the lock.
         let next = step.next.map(|next| (next, lane));
 
         let mut schedule = self.schedule.lock();
+        if let Some(result) = &result {
+            schedule.done.add(result);
+        }
         schedule.finished.insert(number, result);
         schedule.ready.extend(next);
         schedule.bytes += bytes;
@@ -308,7 +326,9 @@ impl Batch {
     }
 }
 
-fn memory_of(speculated: &Speculated) -> usize {
-    let written: usize = speculated.result.writes.iter().map(WriteOp::bytes).sum();
-    speculated.reads.bytes() + written
+impl Work {
+    fn add(&mut self, call: &Speculated) {
+        self.calls += 1;
+        self.time += call.took;
+    }
 }
