@@ -28,7 +28,8 @@ pub fn read_component(files: &Files, component: &str) -> Result<Vec<u8>, BackupE
 
 /// Gives the restored catalog its components, and installs it on every shard.
 pub async fn activate_catalog(node: &ShardedRaftNode, saved: &Saved) -> Result<(), BackupError> {
-    let catalog = node.restored_catalog().await.map_err(refused)?;
+    // Without the box, this future nests deeper than the compiler allows.
+    let catalog = Box::pin(node.restored_catalog()).await.map_err(refused)?;
     let mut needed = catalog.pending.clone();
     needed.extend(catalog.aliases().flat_map(|(_, alias)| alias.components().copied()));
 

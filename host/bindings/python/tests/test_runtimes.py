@@ -7,13 +7,14 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest import mock
 
 import aspen
-from aspen import errors
+from aspen import _aspen, errors
 
 TICKET = os.environ["ASPEN_CONNECT"]
 
@@ -62,6 +63,33 @@ class EventLoops(unittest.TestCase):
         with self.assertRaisesRegex(RuntimeError, "no running event loop"):
             client.get("loops/b").send(None)
         asyncio.run(client.close())
+
+
+class CallingThread(unittest.TestCase):
+    def test_background_work_continues_beside_calls_that_never_wait(self) -> None:
+        with aspen.connect(TICKET) as client:
+            watches = [client.watch("caller/") for _ in range(20)]
+
+            def reread(transaction: aspen.Transaction) -> None:
+                transaction.get("caller/a")
+                tasks = _aspen.running_tasks()
+                deadline = time.monotonic() + 25
+                # The task of a dropped watch ends only if some thread runs it.
+                while watches or _aspen.running_tasks() > tasks - 20:
+                    del watches[-1:]
+                    transaction.get("caller/a")
+                    self.assertLess(time.monotonic(), deadline)
+
+            client.transact(reread)
+
+    def test_thread_with_a_small_stack_can_connect(self) -> None:
+        # This is the default size with musl.
+        before = threading.stack_size(128 << 10)
+        try:
+            with ThreadPoolExecutor(1) as threads:
+                self.assertEqual(threads.submit(connect_and_put, "caller/b").result(TIMEOUT), 1)
+        finally:
+            threading.stack_size(before)
 
 
 class Processes(unittest.TestCase):
