@@ -138,7 +138,7 @@ async fn run(
         with_shards(runner, replica, (slot, Some(permit)), ReadState::Snapshot(snapshot), work);
     let (report, mut run, (reads, more_reads), ranges) = ran.await??;
     let took = Duration::from_micros(run.micros);
-    let cost = CallRun { call, quantum: None, took, report: report.as_ref() };
+    let cost = CallRun { call, quantum: None, took, speedup: 1.0, report: report.as_ref() };
     scheduler.record_run(owner, Executor::Background, cost);
     Measured { report, took }.record_query(replica, &call.function, arrived.elapsed());
     let dependencies = Dependencies::of_snapshot(router, snapshot, ranges, run.result.observed);

@@ -160,7 +160,7 @@ impl Reporter {
         let result = work(self);
         let report = self.report.lock().take();
         let took = started.elapsed();
-        let run = CallRun { call, quantum: None, took, report: report.as_ref() };
+        let run = CallRun { call, quantum: None, took, speedup: 1.0, report: report.as_ref() };
         scheduler.record_run(owner, Executor::Background, run);
         (result, Measured { report, took })
     }

@@ -157,6 +157,7 @@ impl Scheduler {
             let overrun = [Estimate { function, cost, is_retry: false }];
             queues.charge_overrun(Instant::now(), &Demand::calls(costs, owner, executor, &overrun));
         }
+        queues.set_speedup(executor, run.speedup);
         queues.observe(owner, costs.record(function, run.took, run.report));
     }
 

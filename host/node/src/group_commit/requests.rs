@@ -291,7 +291,13 @@ impl<'a> Requests<'a> {
             let Ok(run) = run else { continue };
             let took = Duration::from_micros(run.micros);
             let report = report_of(call, run);
-            let run = CallRun { call: &call.call, quantum: None, took, report: report.as_ref() };
+            let run = CallRun {
+                call: &call.call,
+                quantum: None,
+                took,
+                speedup: 1.0,
+                report: report.as_ref(),
+            };
             scheduler.record_run(self.owner, Executor::Background, run);
         }
         Ok(runs)

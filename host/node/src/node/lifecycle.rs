@@ -343,14 +343,13 @@ impl ShardedRaftNode {
         restored: &CatalogUpdate,
         bytes: Bytes,
     ) -> Result<(), ErrorReply> {
-        // Without the box, a caller's future nests deeper than the compiler allows.
-        Box::pin(catalog::restore_component(&self.features.node, restored, bytes)).await
+        catalog::restore_component(&self.features.node, restored, bytes).await
     }
 
     /// Installs the restored catalog on every shard. An alias loses the components that have not
     /// been restored.
     pub async fn activate_catalog(&self) -> Result<(), ErrorReply> {
-        Box::pin(catalog::activate(&self.features.node)).await
+        catalog::activate(&self.features.node).await
     }
 
     pub(crate) fn local(&self) -> &Arc<LocalNode> {

@@ -28,8 +28,10 @@ impl Replica {
         let started = Instant::now();
         let ready = async {
             match consistency {
-                Consistency::Linearizable if self.lease_reads => self.linearize_by_lease().await?,
-                Consistency::Linearizable => self.linearize().await?,
+                Consistency::Linearizable => match self.read_by_lease().await {
+                    Some(linearizer) => self.await_applied(linearizer).await?,
+                    None => self.linearize().await?,
+                },
                 Consistency::Stale { max_age_ms } if self.is_fresh(started, max_age_ms) => {
                     return Ok(());
                 }
@@ -133,14 +135,6 @@ impl Replica {
         self.await_applied(linearizer).await?;
         *self.linearized.lock() = sole;
         Ok(())
-    }
-
-    /// Like [`Self::linearize`], but asks no quorum while this replica holds a lease.
-    async fn linearize_by_lease(&self) -> Result<(), ReplicaError> {
-        match self.read_by_lease().await {
-            Some(linearizer) => self.await_applied(linearizer).await,
-            None => self.linearize().await,
-        }
     }
 
     async fn await_applied(&self, linearizer: Linearizer<TypeConfig>) -> Result<(), ReplicaError> {

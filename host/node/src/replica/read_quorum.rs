@@ -31,6 +31,9 @@ const QUICK_VOTERS_AGE_MAX: Duration = Duration::from_secs(1);
 impl Replica {
     /// Returns the log position that a read must wait for, if this replica holds a lease.
     pub(super) async fn read_by_lease(&self) -> Option<Linearizer<TypeConfig>> {
+        if !self.lease_reads {
+            return None;
+        }
         // Raft's own check allows no margin, and is lengthened by this node's round-trip times,
         // which the followers may not share.
         let mut lease = Duration::from_millis(self.raft.config().election_timeout_min);

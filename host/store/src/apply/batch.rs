@@ -153,7 +153,7 @@ impl ApplyWorker {
                 if matches!(entry.command, Command::Call(_)) {
                     policy.record_call(took);
                 }
-                record_call(calls, took, index, state, entry, called);
+                record_call(calls, took, policy.speedup(), index, state, entry, called);
                 if is_awaited {
                     buffer.extend_from_slice(&outcome);
                     outcomes.push(buffer.split().freeze());
@@ -181,6 +181,7 @@ fn batch_length(entries: &[EntryResponder<TypeConfig>]) -> usize {
 fn record_call(
     calls: &CallRecorder,
     took: Duration,
+    speedup: f32,
     index: LogIndex,
     state: &BufferedState,
     entry: &Entry,
@@ -188,7 +189,8 @@ fn record_call(
 ) {
     let Entry { request, quantum, .. } = *entry;
     let time = state.header().clock;
-    let at = |caller| CallOrigin { index, time, caller, owner: entry.owner(), request, quantum };
+    let owner = entry.owner();
+    let at = |caller| CallOrigin { index, time, caller, owner, request, quantum, speedup };
     match (called.as_mut().and_then(|called| called.timer.take()), &entry.command) {
         (Some(timer), _) => calls.applied(took, at(timer.1), &timer.0, called),
         (None, Command::Call(call)) => calls.applied(took, at(entry.caller), call, called),

@@ -17,6 +17,8 @@ pub struct CallRun<'a> {
     pub call: &'a Call,
     pub quantum: Option<Fuel>,
     pub took: Duration,
+    /// By how much parallel apply has recently shortened the shard's calls, or 1 outside apply.
+    pub speedup: f32,
     /// `None` if the call was refused or preempted.
     pub report: Option<&'a CallReport>,
 }
@@ -28,6 +30,8 @@ pub struct CallOrigin {
     pub caller: Caller,
     pub owner: Owner,
     pub quantum: Option<Fuel>,
+    /// See [`CallRun::speedup`].
+    pub speedup: f32,
     /// The ID of the client's request, or `None` for a timer.
     pub request: Option<RequestId>,
 }
@@ -48,7 +52,8 @@ impl CallRecorder {
     /// Records an applied call and notifies the observer.
     pub fn applied(&self, took: Duration, at: CallOrigin, call: &Call, called: Option<CallReport>) {
         if let Some(observer) = self.observer.get() {
-            let run = CallRun { call, quantum: at.quantum, took, report: called.as_ref() };
+            let CallOrigin { quantum, speedup, .. } = at;
+            let run = CallRun { call, quantum, took, speedup, report: called.as_ref() };
             observer(self.shard, at.owner, Some(run));
         }
         self.record(took, at, (&call.component, &call.function), called);

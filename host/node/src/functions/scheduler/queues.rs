@@ -83,6 +83,8 @@ pub struct Queues {
 struct Lane {
     /// The work that has started and not finished.
     work: Duration,
+    /// By how much parallel apply shortens the work, once that is known.
+    speedup: Option<f32>,
     resource: Resource,
     parties: VirtualClock<Party>,
     functions: BTreeMap<Party, VirtualClock<FunctionId>>,
@@ -273,6 +275,13 @@ impl Queues {
         self.node.charge(now, demand, self.cores, QUEUE_WAIT);
     }
 
+    /// Records by how much parallel apply shortens an executor's work.
+    pub fn set_speedup(&mut self, executor: Executor, speedup: f32) {
+        if let Some(lane) = self.lanes.get_mut(&executor) {
+            lane.speedup = Some(speedup);
+        }
+    }
+
     /// Records that a principal uses this node's cores, although another node may schedule it.
     pub fn observe(&mut self, owner: Owner, is_runaway: bool) {
         self.node.0.entry(Party::new(owner, is_runaway)).or_default().is_observed = true;
@@ -308,7 +317,12 @@ impl Queues {
             }
             Executor::Background => LOG_WORK * self.cores,
         };
-        self.lanes[&demand.executor].work + demand.work() <= capacity + LOG_WORK / 2
+        let lane = &self.lanes[&demand.executor];
+        let ahead = match lane.speedup {
+            Some(speedup) if speedup > 1.0 => lane.work.div_f32(speedup),
+            _ => lane.work,
+        };
+        ahead + demand.work() <= capacity + LOG_WORK / 2
     }
 
     fn is_throttled(&self, now: Instant, ticket: Ticket, demand: &Demand) -> bool {

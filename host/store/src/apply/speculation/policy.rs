@@ -26,6 +26,13 @@ const CALL_TIME_MAX: Duration = Duration::from_micros(500);
 /// The weight of a call in the mean is one in this many.
 const SMOOTHING: u32 = 32;
 
+/// The highest speedup that is reported. If the calls then turn out to conflict, other requests wait
+/// up to this many times as long behind them.
+const SPEEDUP_MAX: f32 = 4.0;
+
+/// The weight of a batch in the speedup is one in this many.
+const SPEEDUP_SMOOTHING: f32 = 4.0;
+
 /// Number of batches that run serially after one that wasted most of its calls' time.
 const CONFLICT_PAUSE_BATCHES: u32 = 32;
 
@@ -48,6 +55,7 @@ pub struct Policy {
     /// True if the last batch had a call. Planning a batch of plain writes would be wasted work.
     has_calls: bool,
     paused_batches: u32,
+    speedup: f32,
 }
 
 impl ApplyThreads {
@@ -97,7 +105,13 @@ impl Drop for Busy {
 
 impl Policy {
     pub fn new(threads: ApplyThreads) -> Self {
-        Self { threads, mean_call: Duration::ZERO, has_calls: false, paused_batches: 0 }
+        Self {
+            threads,
+            mean_call: Duration::ZERO,
+            has_calls: false,
+            paused_batches: 0,
+            speedup: 1.0,
+        }
     }
 
     /// Records the duration of a call.
@@ -106,11 +120,30 @@ impl Policy {
         self.has_calls = true;
     }
 
-    /// Records the time of the calls whose results a parallel batch used, and of the others.
-    pub(super) fn record_batch(&mut self, used: Duration, wasted: Duration) {
+    /// Returns by how much parallel apply has shortened the recent batches.
+    pub fn speedup(&self) -> f32 {
+        self.speedup
+    }
+
+    /// Records a parallel batch: the time of the calls whose results it used, the time of the
+    /// others, and how long the worker waited for results or computed them itself.
+    pub(super) fn record_batch(&mut self, used: Duration, wasted: Duration, waited: Duration) {
         if wasted > used {
             self.paused_batches = CONFLICT_PAUSE_BATCHES;
         }
+        // Calls take no simulated time.
+        if !waited.is_zero() {
+            self.record_speedup(used.div_duration_f32(waited + wasted));
+        }
+    }
+
+    /// Records a batch that runs serially.
+    pub(super) fn record_serial_batch(&mut self) {
+        self.record_speedup(1.0);
+    }
+
+    fn record_speedup(&mut self, speedup: f32) {
+        self.speedup += (speedup.clamp(1.0, SPEEDUP_MAX) - self.speedup) / SPEEDUP_SMOOTHING;
     }
 
     /// Starts a batch of `entries` entries. Returns true if it should be planned.
@@ -139,6 +172,8 @@ impl Policy {
 mod tests {
     use super::*;
 
+    const MILLISECOND: Duration = Duration::from_millis(1);
+
     fn after_calls(threads: usize, micros: u64) -> Policy {
         let mut policy = Policy::new(ApplyThreads::new(threads));
         (0..200).for_each(|_| policy.record_call(Duration::from_micros(micros)));
@@ -159,13 +194,22 @@ mod tests {
     #[test]
     fn conflicts_pause_parallel_batches() {
         let mut policy = after_calls(8, 150);
-        policy.record_batch(Duration::from_millis(1), Duration::from_millis(9));
+        policy.record_batch(MILLISECOND, 9 * MILLISECOND, MILLISECOND);
         let mut serial = 0;
         while !policy.begin_batch(10) {
             policy.record_call(Duration::from_micros(150));
             serial += 1;
         }
         assert_eq!(serial, CONFLICT_PAUSE_BATCHES);
+    }
+
+    #[test]
+    fn speedup_is_bounded_and_ends_with_the_parallel_batches() {
+        let mut policy = after_calls(16, 150);
+        (0..50).for_each(|_| policy.record_batch(16 * MILLISECOND, Duration::ZERO, MILLISECOND));
+        assert!((SPEEDUP_MAX - policy.speedup()).abs() < 0.01);
+        (0..20).for_each(|_| policy.record_serial_batch());
+        assert!(policy.speedup() < 1.01);
     }
 
     #[test]

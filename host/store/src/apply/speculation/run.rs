@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aspen_core::apply::Evaluated;
 use aspen_core::bug::{Bug, is_injected};
@@ -39,6 +39,8 @@ pub struct Speculation {
     header: Header,
     /// The calls whose results were valid.
     used: Work,
+    /// How long the worker has waited for results, or computed them itself.
+    waited: Duration,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -94,11 +96,13 @@ impl Speculation {
         entries: impl Iterator<Item = &'a RaftEntry> + Clone,
     ) -> Option<Speculation> {
         if !policy.begin_batch(entries.clone().map(weight).sum()) {
+            policy.record_serial_batch();
             return None;
         }
         let header = state.header();
         let plan = Plan::new(shared.owner.shard, header, state.resident(), entries);
         if plan.steps.is_empty() || !policy.is_worthwhile(plan.steps.len() - plan.longest_lane) {
+            policy.record_serial_batch();
             return None;
         }
 
@@ -124,7 +128,12 @@ impl Speculation {
         let threads = policy.threads.clone();
         let batch =
             Batch { plan, threads, schedule: Mutex::new(schedule), changed: Condvar::default() };
-        Some(Speculation { batch: Arc::new(batch), header, used: Work::default() })
+        Some(Speculation {
+            batch: Arc::new(batch),
+            header,
+            used: Work::default(),
+            waited: Duration::ZERO,
+        })
     }
 
     /// Returns the result of the call at `position` and the time that it ran, if running it on
@@ -135,7 +144,10 @@ impl Speculation {
         state: &mut BufferedState,
     ) -> Option<(Evaluated, Duration)> {
         let number = self.batch.plan.number_of(position)?;
-        let speculated = self.batch.take(number)?;
+        let started = Instant::now();
+        let speculated = self.batch.take(number);
+        self.waited += started.elapsed();
+        let speculated = speculated?;
         if !self.is_valid(&self.batch.plan.steps[number].planned, &speculated, state) {
             return None;
         }
@@ -148,7 +160,8 @@ impl Speculation {
     pub fn finish(self, policy: &mut Policy, shared: &Shared) {
         // A result is also wasted if its call was refused at its turn. No caller pays for that.
         let done = self.batch.stop().done;
-        policy.record_batch(self.used.time, done.time.saturating_sub(self.used.time));
+        let wasted = done.time.saturating_sub(self.used.time);
+        policy.record_batch(self.used.time, wasted, self.waited);
         shared.parallel_calls.fetch_add(self.used.calls, Relaxed);
         shared.repeated_calls.fetch_add(done.calls - self.used.calls, Relaxed);
     }

@@ -178,3 +178,21 @@ fn one_principal_cannot_fill_the_queue_and_idle_state_expires() {
     queues.sweep(Instant::now(), STEP);
     assert!(queues.lanes.is_empty() && queues.node.0.is_empty());
 }
+
+#[test]
+fn log_holds_more_calls_while_they_run_in_parallel() {
+    let Client { function, cost, .. } = client(1, 1, 1_000, 1);
+    let mut costs = Costs::default();
+    costs.record(function, cost, Some(&report(cost, false)));
+    let demand = demand(&costs, LOG, function);
+    let mut queues = Queues::new(8);
+    let now = Instant::now();
+    let mut started = 0;
+    for (speedup, wanted) in [(1.0, 15..=15), (3.0, 42..=43)] {
+        queues.set_speedup(LOG, speedup);
+        while queues.try_start(now, &demand) {
+            started += 1;
+        }
+        assert!(wanted.contains(&started), "{started} calls at a speedup of {speedup}");
+    }
+}
