@@ -28,7 +28,7 @@ pub fn read_component(files: &Files, component: &str) -> Result<Vec<u8>, BackupE
 
 /// Gives the restored catalog its components, and installs it on every shard.
 pub async fn activate_catalog(node: &ShardedRaftNode, saved: &Saved) -> Result<(), BackupError> {
-    // Without the box, this future nests deeper than the compiler allows.
+    // Without the boxes, this future nests deeper than the compiler allows.
     let catalog = Box::pin(node.restored_catalog()).await.map_err(refused)?;
     let mut needed = catalog.pending.clone();
     needed.extend(catalog.aliases().flat_map(|(_, alias)| alias.components().copied()));
@@ -36,10 +36,10 @@ pub async fn activate_catalog(node: &ShardedRaftNode, saved: &Saved) -> Result<(
     for hash in needed.iter().map(ComponentHash::to_string) {
         if let Some(files) = saved.get(&hash) {
             let bytes = read_component(files, &hash)?;
-            node.restore_component(&catalog, bytes.into()).await.map_err(refused)?;
+            Box::pin(node.restore_component(&catalog, bytes.into())).await.map_err(refused)?;
         }
     }
-    node.activate_catalog().await.map_err(refused)
+    Box::pin(node.activate_catalog()).await.map_err(refused)
 }
 
 /// Returns a line for each component of an alias that the cluster deleted before it could be saved.
