@@ -96,7 +96,8 @@ pub struct NodeOptions {
     /// The memory budget that sizes the memtables and caches of all shards, or `None` for 512 MiB.
     pub memory_bytes: Option<u64>,
     /// The number of threads that run a batch's calls in parallel, or `None` for one per core. It
-    /// is limited to [`APPLY_THREADS_MAX`](aspen_store::APPLY_THREADS_MAX). With 1, apply is serial.
+    /// is limited to [`APPLY_THREADS_MAX`](aspen_store::APPLY_THREADS_MAX). With 1, apply is
+    /// serial.
     pub apply_threads: Option<usize>,
     /// If true, a leader serves linearizable reads by its lease, without asking a quorum. This is
     /// safe only if all nodes have the same [`Timing`], and no node's monotonic clock runs twice as

@@ -196,10 +196,12 @@ impl BoundServer {
     }
 
     async fn start_node(self, timing: Timing) -> Result<Server, ServerError> {
-        let BoundServer { directory, transport, address, listen, functions, is_restoring, options } =
-            self;
-        let log =
-            if is_restoring { directory.open_log_to_restore()? } else { directory.open_log()? };
+        let BoundServer { directory, transport, address, listen, functions, options, .. } = self;
+        let log = if self.is_restoring {
+            directory.open_log_to_restore()?
+        } else {
+            directory.open_log()?
+        };
         let known = directory.identity()?;
         let relay = transport.relay().cloned();
         let identity = Identity { address, listen, relay, ..known.clone() };

@@ -6,11 +6,11 @@
 //! apply              | a          | b c d  and the one before that is applied
 //! ```
 //!
-//! This is group commit, triggered as in Nagle's algorithm (RFC 896). The log writes one batch while
-//! apply runs another. Guarantees that a batch is proposed immediately if the shard is idle or the
-//! batch is half full, that no batch waits longer than [`BATCH_WAIT`], and that each caller gets its
-//! own outcomes. Each batch has a dedicated task, because any caller may be canceled. Out of scope:
-//! batch encoding (`aspen_core::entry`).
+//! This is group commit, triggered as in Nagle's algorithm (RFC 896). The log writes one batch
+//! while apply runs another. Guarantees that a batch is proposed immediately if the shard is idle
+//! or the batch is half full, that no batch waits longer than [`BATCH_WAIT`], and that each caller
+//! gets its own outcomes. Each batch has a dedicated task, because any caller may be canceled. Out
+//! of scope: batch encoding (`aspen_core::entry`).
 
 use std::collections::VecDeque;
 use std::pin::pin;

@@ -62,8 +62,8 @@ impl StateReader {
         })
     }
 
-    /// Like [`Self::read_with_locks`], but makes no system call if the records are in memory. `read`
-    /// may run twice, so it must propagate the view's errors.
+    /// Like [`Self::read_with_locks`], but makes no system call if the records are in memory.
+    /// `read` may run twice, so it must propagate the view's errors.
     pub fn read_lazily<R>(
         &self,
         read: impl Fn(&dyn View, &Locks, Header) -> Result<R, HostError>,

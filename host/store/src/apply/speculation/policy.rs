@@ -26,8 +26,8 @@ const CALL_TIME_MAX: Duration = Duration::from_micros(500);
 /// The weight of a call in the mean is one in this many.
 const SMOOTHING: u32 = 32;
 
-/// The highest speedup that is reported. If the calls then turn out to conflict, other requests wait
-/// up to this many times as long behind them.
+/// The highest speedup that is reported. If the calls then turn out to conflict, other requests
+/// wait up to this many times as long behind them.
 const SPEEDUP_MAX: f32 = 4.0;
 
 /// The weight of a batch in the speedup is one in this many.
