@@ -1,16 +1,17 @@
 //! Combines concurrent proposals into one batch.
 //!
 //! ```text
-//! requests   a   b c d     e f
-//! log        | a     | b c d  |   | e f    a batch stays open until the previous one is committed,
-//! apply              | a          | b c d  and the one before that is applied
+//! requests   a   b c   d e   f
+//! log        | a   | b c | d e | f |       a batch stays open until the previous one is committed
+//! apply            | a             | b c d e f
 //! ```
 //!
-//! This is group commit, triggered as in Nagle's algorithm (RFC 896). The log writes one batch
-//! while apply runs another. Guarantees that a batch is proposed immediately if the shard is idle
-//! or the batch is half full, that no batch waits longer than [`BATCH_WAIT`], and that each caller
-//! gets its own outcomes. Each batch has a dedicated task, because any caller may be canceled. Out
-//! of scope: batch encoding (`aspen_core::entry`).
+//! This is group commit, triggered as in Nagle's algorithm (RFC 896). The log does not wait for
+//! apply, which takes all the batches that were committed while it was busy. Guarantees that a
+//! batch is proposed immediately if the log is idle or the batch is half full, that no batch waits
+//! longer than [`BATCH_WAIT`], and that each caller gets its own outcomes. Each batch has a
+//! dedicated task, because any caller may be canceled. Out of scope: batch encoding
+//! (`aspen_core::entry`).
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -52,8 +53,6 @@ struct Queue {
     waiting: VecDeque<Batch>,
     /// Ends when the newest batch is committed.
     newest_committed: Option<oneshot::Receiver<LogId>>,
-    /// Each ends when a batch has its outcomes: the one before the newest, and the newest.
-    applied: [Option<oneshot::Receiver<()>>; 2],
     /// Dropping this wakes the task of the newest batch.
     hold: Option<oneshot::Sender<()>>,
 }
@@ -62,14 +61,12 @@ struct Queue {
 struct Task {
     release: Release,
     write: Write,
-    /// Dropped when the batch has its outcomes.
-    applied: oneshot::Sender<()>,
 }
 
-/// The events for which a batch stays open. Each also occurs if its batch fails.
+/// The events of which either one closes a batch.
 struct Release {
+    /// Also ends if the previous batch fails.
     previous_committed: Option<oneshot::Receiver<LogId>>,
-    earlier_applied: Option<oneshot::Receiver<()>>,
     filled: oneshot::Receiver<()>,
 }
 
@@ -116,7 +113,6 @@ impl Batches {
         };
         let written = task.write.propose(&raft, entries.finish()).await;
         drop(guards);
-        drop(task.applied);
         let mut outcomes = written.map(|(_, mut outcomes)| {
             if is_injected(Bug::MixedBatch) {
                 outcomes.reverse();
@@ -162,32 +158,21 @@ impl Queue {
 
     fn open_batch(&mut self) -> Task {
         let (responder, committed, result) = ProgressResponder::new();
-        let (applied, has_outcomes) = oneshot::channel();
         let (hold, filled) = oneshot::channel();
-        let release = Release {
-            previous_committed: self.newest_committed.replace(committed),
-            earlier_applied: self.applied[0].replace(has_outcomes),
-            filled,
-        };
-        self.applied.swap(0, 1);
+        let previous_committed = self.newest_committed.replace(committed);
+        let release = Release { previous_committed, filled };
         // This releases the previous batch if it is still open, since it is full.
         self.hold = Some(hold);
         self.waiting.push_back(Batch::default());
-        Task { release, write: Write { responder, result }, applied }
+        Task { release, write: Write { responder, result } }
     }
 }
 
 impl Release {
     async fn wait(self) {
-        let has_turn = pin!(async {
-            if let Some(applied) = self.earlier_applied {
-                let _ = applied.await;
-            }
-            if let Some(committed) = self.previous_committed {
-                let _ = committed.await;
-            }
-        });
-        select(has_turn, self.filled).await;
+        if let Some(committed) = self.previous_committed {
+            select(committed, self.filled).await;
+        }
     }
 }
 
@@ -305,21 +290,20 @@ mod tests {
     }
 
     #[test]
-    fn batch_waits_for_the_commit_of_its_predecessor_and_the_apply_of_the_one_before() {
+    fn batch_waits_until_its_predecessor_is_committed_or_has_failed() {
         let mut queue = Queue::default();
         let mut first = next_batch(&mut queue);
         assert!(first.release.wait().now_or_never().is_some());
 
-        let mut second = next_batch(&mut queue);
+        let second = next_batch(&mut queue);
         let mut released = Box::pin(second.release.wait());
         assert!((&mut released).now_or_never().is_none());
         first.write.responder.on_commit(log_id());
         assert!(released.now_or_never().is_some());
 
         let mut released = Box::pin(next_batch(&mut queue).release.wait());
-        second.write.responder.on_commit(log_id());
         assert!((&mut released).now_or_never().is_none());
-        drop(first.applied);
+        drop(second.write);
         assert!(released.now_or_never().is_some());
     }
 
