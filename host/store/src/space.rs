@@ -1,7 +1,8 @@
 //! Free disk space, and its use by a node's snapshots and vacuums.
 //!
-//! Guarantees that copies start only if they fit on the disk together. The simulator never sees the
-//! real disk. Out of scope: raising the space alarm (`aspen-node`).
+//! Guarantees that copies, and the flushes that precede them, start only if they fit on the disk
+//! together. The simulator never sees the real disk. Out of scope: raising the space alarm
+//! (`aspen-node`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::limits::{CHECKPOINT_BYTES, JOURNAL_BYTES, STATE_WASTE_BYTES_MAX};
 
 /// Minimum free disk space that must remain after a state file is copied. This leaves space for
-/// the log and small flushes. It does not cover a full flush of a large state.
+/// the log and small flushes.
 const COPY_FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// On a small disk, [`COPY_FREE_BYTES_MIN`] and `LOG_SEGMENT_BYTES` are reduced to the disk's
@@ -71,7 +72,7 @@ impl DiskSpace {
     }
 
     /// Like [`Self::fits`], with a smaller margin, for a step that is needed to reclaim space.
-    pub fn fits_briefly(self, bytes: u64) -> bool {
+    pub(crate) fn fits_briefly(self, bytes: u64) -> bool {
         self.free >= bytes.saturating_add(2 * JOURNAL_BYTES as u64)
     }
 
@@ -94,7 +95,7 @@ pub struct SpaceBudget {
     has_deferred: Arc<AtomicBool>,
 }
 
-/// The space for a copy in progress, which is released on drop.
+/// The space for a copy or a flush in progress, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct SpaceClaim {
     claimed: Arc<AtomicU64>,
@@ -109,12 +110,26 @@ impl SpaceBudget {
 
     /// Claims space on the disk that holds `path`, if it fits in addition to the other claims.
     pub(crate) fn claim(&self, path: &Path, bytes: u64) -> Option<SpaceClaim> {
+        self.claim_if(DiskSpace::fits, path, bytes)
+    }
+
+    /// Like [`Self::claim`], with the smaller margin of [`DiskSpace::fits_briefly`].
+    pub(crate) fn claim_briefly(&self, path: &Path, bytes: u64) -> Option<SpaceClaim> {
+        self.claim_if(DiskSpace::fits_briefly, path, bytes)
+    }
+
+    fn claim_if(
+        &self,
+        fits: fn(DiskSpace, u64) -> bool,
+        path: &Path,
+        bytes: u64,
+    ) -> Option<SpaceClaim> {
         let all = self.claimed.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let claim = SpaceClaim { claimed: self.claimed.clone(), bytes };
-        let Some(disk) = DiskSpace::of(path).filter(|disk| !disk.fits(all)) else {
+        let Some(disk) = DiskSpace::of(path).filter(|disk| !fits(*disk, all)) else {
             return Some(claim);
         };
-        if !disk.fits(bytes) {
+        if !fits(disk, bytes) {
             self.defer();
         }
         None
@@ -126,7 +141,7 @@ impl SpaceBudget {
     }
 
     /// Records that a step that reclaims space was deferred for lack of space.
-    pub fn defer(&self) {
+    pub(crate) fn defer(&self) {
         self.has_deferred.store(true, Ordering::Relaxed);
     }
 
@@ -173,7 +188,8 @@ mod tests {
         assert!(budget.claim(dir.path(), total).is_none() && budget.take_deferred());
         let unmeasured = budget.claim(Path::new("/nowhere/at/all"), total).unwrap();
         assert!(budget.claim(dir.path(), 1).is_none());
-        assert!(!budget.take_deferred(), "this copy only waits for the other");
+        assert!(budget.claim_briefly(dir.path(), 1).is_none());
+        assert!(!budget.take_deferred(), "these only wait for the other");
         drop(unmeasured);
         assert!(budget.claim(dir.path(), 1).is_some());
     }

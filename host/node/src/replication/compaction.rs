@@ -67,16 +67,15 @@ pub async fn limit_log_sizes(node: Weak<LocalNode>) {
         }
         let is_overrun = all / LOG_OVERRUN_FACTOR > all_max && !is_injected(Bug::PinLog);
         for (replica, cut) in replicas.iter().zip(cuts) {
-            let can_flush = node.space.can_flush(replica.reader.unflushed_bytes());
             let is_needed =
                 replica.has_follower_behind_snapshot() && !is_injected(Bug::OutrunFollower);
-            replica.reader.defer_snapshots(is_needed || !can_flush);
+            replica.reader.defer_snapshots(is_needed);
             if is_needed && cut.keep > 0 {
                 continue;
             }
             // Another snapshot would move the purge ahead of the follower again.
             let awaits_follower = is_needed && !is_overrun && replica.log_bytes().kept > 0;
-            if cut.snapshot && can_flush && !awaits_follower {
+            if cut.snapshot && !awaits_follower {
                 if cut.keep == 0 {
                     replica.reader.need_snapshot(2 * LOG_CHECK_INTERVAL);
                 }
@@ -162,10 +161,6 @@ pub async fn vacuum_states(node: Weak<LocalNode>, every: Duration) {
         let budget = node.opener().log.throttle().space().clone();
         drop(node);
         for replica in replicas {
-            if !space.can_flush(replica.reader.unflushed_bytes()) {
-                budget.defer();
-                continue;
-            }
             replica.reader.vacuum().await;
             let status = replica.reader.status();
             if status.snapshot < status.applied && replica.reader.has_outgrown_snapshot() {

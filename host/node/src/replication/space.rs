@@ -85,12 +85,6 @@ impl NodeSpace {
         status.is_alarmed.then_some(margin(status.total) / SPACE_SLACK_DIVISOR)
     }
 
-    /// Returns false if the flush and checkpoint of a memtable of this size could fill the disk.
-    pub fn can_flush(&self, memtable_bytes: u64) -> bool {
-        let SpaceStatus { total, free, is_alarmed, .. } = self.status();
-        !is_alarmed || DiskSpace { total, free }.fits_briefly(2 * memtable_bytes)
-    }
-
     /// Records the total size of the Raft logs.
     pub fn observe_logs(&self, bytes: u64) {
         let slack = self.alarm_slack();

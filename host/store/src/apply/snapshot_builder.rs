@@ -47,7 +47,7 @@ impl SnapshotBuilder {
         while self.claim.is_none() {
             Runtime::sleep(SPACE_RETRY).await;
             self.handle()?;
-            self.claim = shared.throttle.space().claim(&shared.dir, shared.state_bytes().pages);
+            self.claim = shared.claim_snapshot();
         }
         Ok(())
     }

@@ -191,12 +191,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     /// and can continue if none is built.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let shared = &self.handle.shared;
-        let bytes = shared.state_bytes().pages;
-        if !force && !shared.snapshot_due.take(bytes) {
+        if !force && !shared.snapshot_due.take(shared.state_bytes().pages) {
             return None;
         }
         // A snapshot that does not fit is deferred, because a failure would stop the replica.
-        let claim = shared.throttle.space().claim(&shared.dir, bytes);
+        let claim = shared.claim_snapshot();
         let can_start = force || claim.is_some();
         let handle = Arc::downgrade(&self.handle);
         can_start.then_some(SnapshotBuilder { handle, is_awaited: force, claim })

@@ -223,14 +223,17 @@ impl StateReader {
     /// Flushes applied entries and reclaims the disk space left by deleted rows, old views and
     /// earlier writes. Returns when the work is complete or has been deferred.
     pub async fn vacuum(&self) {
-        let requests: [fn(CompletionSender) -> ApplyRequest; 2] =
-            [|done| ApplyRequest::Flush { done }, |done| ApplyRequest::Vacuum { done }];
-        for request in requests {
-            let (done, response) = oneshot::channel();
-            // The result can be ignored, because the replica records any failure itself.
-            self.send(request(done)).await;
-            let _ = response.await;
-        }
+        let Some(claim) = self.shared.claim_flush() else { return };
+        self.maintain(|done| ApplyRequest::Flush { done }).await;
+        drop(claim);
+        self.maintain(|done| ApplyRequest::Vacuum { done }).await;
+    }
+
+    async fn maintain(&self, request: fn(CompletionSender) -> ApplyRequest) {
+        let (done, response) = oneshot::channel();
+        self.send(request(done)).await;
+        // The result can be ignored, because the replica records any failure itself.
+        let _ = response.await;
     }
 
     /// Ensures that the next snapshot that Raft requests is built, regardless of the state's size.
@@ -296,8 +299,7 @@ impl StateReader {
 
     /// Like [`Self::memtable_bytes`], without the data that will never be written.
     pub fn unflushed_bytes(&self) -> u64 {
-        let live = self.shared.live.lock();
-        (live.active_bytes - live.expired_bytes + live.immutable_bytes) as u64
+        self.shared.unflushed_bytes()
     }
 
     /// Returns the first and the last entry whose digests are in memory.

@@ -23,6 +23,7 @@ use crate::files;
 use crate::memory::MemoryBudget;
 use crate::recovery::mark_suspect;
 use crate::snapshot::{Confirmation, SnapshotDue, Snapshots};
+use crate::space::SpaceClaim;
 use crate::state::{Owner, StateBytes, StateFile, is_corruption};
 use crate::throttle::IoThrottle;
 
@@ -159,6 +160,23 @@ impl Shared {
     /// Returns the disk usage as of the last flush.
     pub fn state_bytes(&self) -> StateBytes {
         self.live.lock().bytes
+    }
+
+    /// Returns the size of the memtables, without the data that will never be written.
+    pub fn unflushed_bytes(&self) -> u64 {
+        let live = self.live.lock();
+        (live.active_bytes - live.expired_bytes + live.immutable_bytes) as u64
+    }
+
+    /// Claims the disk space for a flush, which writes to the write-ahead log and then to the file.
+    pub(crate) fn claim_flush(&self) -> Option<SpaceClaim> {
+        self.throttle.space().claim_briefly(&self.dir, 2 * self.unflushed_bytes())
+    }
+
+    /// Claims the disk space for a snapshot, including its flush.
+    pub(crate) fn claim_snapshot(&self) -> Option<SpaceClaim> {
+        let bytes = self.state_bytes().pages + 2 * self.unflushed_bytes();
+        self.throttle.space().claim(&self.dir, bytes)
     }
 
     /// Begins to read the live state, on an idle connection if there is one.

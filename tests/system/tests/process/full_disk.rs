@@ -81,6 +81,34 @@ fn process_node_reclaims_space_after_another_process_fills_the_disk() {
 }
 
 #[test]
+fn process_shards_do_not_flush_together_if_only_one_flush_fits() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(directory.path(), 400).unwrap();
+    let dir = disk.path().join("node");
+    let server = Server::start(&["node", "--data", path(&dir), "--init", "--shards", "8"]);
+    eventually("the node has ballast", || dir.join("ballast").exists());
+    let ticket = std::fs::read_to_string(dir.join("ticket")).unwrap();
+    tokio_real::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(&ticket).await.unwrap();
+        for key in 0..400 {
+            client.put(format!("old/{key}"), vec![1; VALUE_BYTES]).await.unwrap();
+        }
+    });
+
+    // Each shard has 5 MB in memory, and the alarm makes a snapshot due for all of them at once.
+    let space = rustix::fs::statvfs(&dir).unwrap();
+    let used_mib = ((space.f_blocks - space.f_bavail) * space.f_frsize) >> 20;
+    disk.resize(used_mib as u32 + 25);
+    eventually("a shard has a snapshot", || {
+        (0..8).any(|shard| dir.join(format!("shard-{shard}/snapshot.meta")).exists())
+    });
+    disk.resize(800);
+    eventually("writes resume", || run(&dir, &["put", "new", "1"]).0 == 0);
+    let log = server.end();
+    assert!(!log.contains("disk is full"), "{log}");
+}
+
+#[test]
 fn process_snapshot_waits_if_another_process_takes_its_disk_space() {
     let directory = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(directory.path(), 16).unwrap();
