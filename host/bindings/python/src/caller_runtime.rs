@@ -28,6 +28,10 @@ use tokio_real::time::timeout;
 /// delay of an acknowledgment, which is 25 ms (RFC 9000, section 18.2).
 const TAKEOVER_DELAY: Duration = Duration::from_millis(2);
 
+/// The stack that a caller needs to run the runtime, which is the size of tokio's own threads. A
+/// handshake overflows the 128 KiB that musl gives a thread.
+const STACK_BYTES: usize = 2 << 20;
+
 /// A runtime that lasts as long as its process. Clones share it.
 #[derive(Clone)]
 pub struct CallerRuntime {
@@ -57,7 +61,7 @@ impl CallerRuntime {
     /// Runs the runtime on this thread until `work` ends. Returns `None` after `limit`. If another
     /// caller is running the runtime, this thread runs only `work`.
     pub fn wait<F: Future>(&self, work: F, limit: Duration) -> Option<F::Output> {
-        self.shared.runtime.block_on(async {
+        let wait = async {
             // A result that is ready, such as a buffered event, makes the runtime run nothing
             // else. It must therefore not keep the background thread away.
             let mut work = pin!(work);
@@ -67,7 +71,9 @@ impl CallerRuntime {
             self.shared.waits.fetch_add(1, Relaxed);
             self.shared.caller_arrived.notify_waiters();
             timeout(limit, work).await.ok()
-        })
+        };
+        // A thread with a small stack gets a temporary one.
+        stacker::maybe_grow(STACK_BYTES / 2, STACK_BYTES, || self.shared.runtime.block_on(wait))
     }
 
     /// Runs `work` in the background at once, for a caller that must not block its thread.
