@@ -149,6 +149,10 @@ fn every_serialized_type_is_frozen() {
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../host/{name}/src"));
         for (file, text) in archive::files(&sources) {
             let Some(module) = file.strip_suffix(".rs") else { continue };
+            if module.starts_with("tests/") {
+                // These modules are not part of a server.
+                continue;
+            }
             let items = syn::parse_file(str::from_utf8(&text).unwrap()).unwrap().items;
             let path = |ty| format!("aspen_{name}::{}::{ty}", module.replace('/', "::"));
             declared.extend(items.iter().filter_map(serialized_name).map(path));
