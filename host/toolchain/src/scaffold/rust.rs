@@ -68,14 +68,17 @@ const SDK: &[(&str, &[u8])] = files![
     "guest-sdk/tables/src/error.rs",
     "guest-sdk/tables/src/evolve.rs",
     "guest-sdk/tables/src/guest.rs",
+    "guest-sdk/tables/src/guest/selections.rs",
     "guest-sdk/tables/src/layout.rs",
     "guest-sdk/tables/src/lib.rs",
     "guest-sdk/tables/src/limits.rs",
+    "guest-sdk/tables/src/merge.rs",
     "guest-sdk/tables/src/replicated.rs",
     "guest-sdk/tables/src/row.rs",
     "guest-sdk/tables/src/scalar.rs",
     "guest-sdk/tables/src/scans.rs",
     "guest-sdk/tables/src/schema.rs",
+    "guest-sdk/tables/src/select.rs",
     "guest-sdk/tables/src/shadow.rs",
     "guest-sdk/tables/src/store.rs",
     "guest-sdk/tables/src/tuple.rs",
@@ -196,4 +199,27 @@ pub(super) fn template(name: &str) -> Template {
     ];
     let component = format!("{}.wasm", name.replace('-', "_"));
     Template { own: own.into(), sdk_directory: "aspen", sdk: SDK, component }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::SDK;
+
+    #[test]
+    fn template_has_every_source_file_of_the_sdk() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let crates = ["guest-sdk", "guest-sdk/macros", "guest-sdk/tables"];
+        let mut pending = Vec::from_iter(crates.map(|name| format!("{name}/src")));
+        while let Some(path) = pending.pop() {
+            if root.join(&path).is_dir() {
+                for entry in root.join(&path).read_dir().unwrap() {
+                    pending.push(format!("{path}/{}", entry.unwrap().file_name().display()));
+                }
+            } else {
+                assert!(SDK.iter().any(|(listed, _)| *listed == path), "add {path} to `SDK`");
+            }
+        }
+    }
 }
