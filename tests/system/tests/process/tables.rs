@@ -41,7 +41,10 @@ fn upload_users(node: &Node) {
 }
 
 fn ids(node: &Node, arguments: &str) -> Vec<Json> {
-    let rows = node.does(&format!("table scan item {arguments}"));
+    ids_of(&node.does(&format!("table scan item {arguments}")))
+}
+
+fn ids_of(rows: &str) -> Vec<Json> {
     rows.lines().map(|row| row.parse::<Json>().unwrap()["id"].take()).collect()
 }
 
@@ -85,7 +88,10 @@ fn scans_select_rows(node: &Node) {
     assert_eq!(ids(node, "a --from 3 --to 6 --reverse"), [5, 4, 3]);
     assert_eq!(ids(node, "a --index by_value --from -2 --limit 3"), [2, 1, 0]);
     assert_eq!(ids(node, "a --index by_value --limit 0"), Vec::from_iter((0..300).rev()));
-    assert_eq!(ids(node, "--any-of b a --from 7 --skip 1 --limit 3"), [7, 8, 8]);
+    let merged = "table scan item --any-of b a --from 7 --skip 1 --limit 3";
+    let (_, rows, notice) = node.run(&Vec::from_iter(merged.split(' ')));
+    assert_eq!(ids_of(&rows), [7, 8, 8]);
+    assert!(notice.contains("showing the first 3"), "{notice}");
     assert_eq!(node.does("table scan item a --index by_value --count"), r#"{"count":300}"#);
     let group = node.does("table scan item b --index total --groups");
     assert_eq!(group, r#"{"key":{"shop":"b"},"count":2,"sum":5}"#);
