@@ -2,6 +2,9 @@
 //!
 //! Out of scope: the simulation itself (`aspen_tests::sim`) and sweeps (`aspen_tests::sweep`).
 
+// The futures of a simulated run nest deeper than the default limit of 128.
+#![recursion_limit = "256"]
+
 #[cfg(madsim)]
 mod release;
 
