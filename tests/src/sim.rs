@@ -58,6 +58,7 @@ mod run;
 mod running_nodes;
 mod scenario;
 mod seed;
+mod deposed;
 mod shapes;
 mod site;
 mod storage;

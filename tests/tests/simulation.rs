@@ -37,8 +37,7 @@ const SCENARIO_SEEDS: Range<u64> = 1..13;
 /// Seeds for cross-shard transactions.
 const CROSS_SHARD_SEEDS: Range<u64> = 1..41;
 
-/// The seeds to try when searching for an injected bug. There are far more than needed for the
-/// hardest bug, a stale read that requires a client to stay connected to a partitioned leader.
+/// The seeds to try when searching for an injected bug. There are far more than any bug needs.
 const BUG_SEEDS: Range<u64> = 1..2_001;
 
 /// The arguments that best exercise the timestamp rules.
@@ -405,7 +404,7 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::UnvalidatedSpeculation | Bug::PhantomSpeculation => PARALLEL,
         Bug::SpeculatedRevision => PARALLEL,
         Bug::SpeculationIgnoresLocks => HOT_KEYS,
-        Bug::LongLease | Bug::ConfirmOldLeader => DEPOSED_LEADER,
+        Bug::StaleRead | Bug::LongLease | Bug::ConfirmOldLeader => "--scenario deposed",
         Bug::OverlappingRuns => "--scenario overlap",
         Bug::NeverReserve | Bug::OvertakeWaiters | Bug::UnreservedClosure => HOT_KEYS,
         Bug::OldComponent => "--workload versions",
@@ -527,7 +526,7 @@ fn network_conditions(bug: Bug) -> &'static str {
 /// In every run, some nodes apply serially and some in parallel. Odd seeds read by lease.
 #[test]
 fn simulation_parallel_apply_and_lease_reads_change_no_result() {
-    for args in [PARALLEL, DEPOSED_LEADER] {
+    for args in [PARALLEL, DEPOSED_LEADER, "--scenario deposed"] {
         Simulator::build().must_pass(&[args], SCENARIO_SEEDS);
     }
 }

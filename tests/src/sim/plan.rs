@@ -241,6 +241,11 @@ impl Plan {
                 (self.nodes, self.shards, self.timing) = (3, 3, Timing::default());
                 self.loss = 0.0;
             }
+            Scenario::Deposed => {
+                self.workloads.clear();
+                (self.nodes, self.shards, self.timing) = (3, 1, Timing::default());
+                self.loss = 0.0;
+            }
             Scenario::Learner => {
                 self.workloads.clear();
                 (self.nodes, self.shards, self.timing) = (4, 1, Timing::default());

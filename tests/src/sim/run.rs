@@ -15,6 +15,7 @@ use super::backlog::saturate_links;
 use super::catalog::interrupt_each_change;
 use super::cluster::SimCluster;
 use super::comeback::come_back_empty;
+use super::deposed::read_from_deposed_leaders;
 use super::directories::mishandle_directories;
 use super::diverge::diverge;
 use super::faults::Attack;
@@ -106,6 +107,7 @@ pub async fn run(
         Some(Scenario::Space) => fill_follower_disk(&cluster, &client, &trace).await,
         Some(Scenario::Repair) => corrupt_each_replica(&cluster, &client, &trace).await,
         Some(Scenario::Lag) => catch_up_slowly(&cluster, &client, &trace).await,
+        Some(Scenario::Deposed) => read_from_deposed_leaders(&cluster, &client, &trace).await,
         Some(Scenario::Switch) => hold_each_step(&site, &client).await,
         Some(Scenario::Overlap) => overlap_in_a_group(&site, &client).await,
         Some(Scenario::Flood) => outpace_the_copy(&site, &client).await,

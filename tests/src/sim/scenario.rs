@@ -43,6 +43,8 @@ pub enum Scenario {
     Repair,
     /// A follower receives the entries that it missed much faster than it applies them.
     Lag,
+    /// A client keeps reading from a leader that has been replaced.
+    Deposed,
     /// A reshard is held at each of its steps.
     Switch,
     /// Calls on one account meet in a group that has no reservations.
@@ -59,7 +61,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 26] = [
+    pub const ALL: [Scenario; 27] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -80,6 +82,7 @@ impl Scenario {
         Scenario::Space,
         Scenario::Repair,
         Scenario::Lag,
+        Scenario::Deposed,
         Scenario::Switch,
         Scenario::Overlap,
         Scenario::Flood,

@@ -165,7 +165,7 @@ impl Replica {
     /// Raft's own confirmation waits for the previous heartbeat and for the followers' disks.
     async fn read_round(&self) -> Result<Linearizer<TypeConfig>, ReplicaError> {
         // The lease only makes Raft return the position at once. The read does not rely on it.
-        if let Ok(linearizer) = self.raft.get_local_read_linearizer(ReadPolicy::LeaseRead).await
+        if let Some(linearizer) = self.read_position(Bug::ConfirmOldLeader).await
             && self.is_confirmed(*linearizer.read_log_id().log_id()).await
         {
             return Ok(linearizer);

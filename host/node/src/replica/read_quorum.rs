@@ -50,12 +50,19 @@ impl Replica {
         }
 
         // This fails once a leadership transfer has released the followers from their promise.
+        let position = self.read_position(Bug::LongLease).await;
+        position.filter(|position| position.read_log_id().log_id().leader_id == vote.leader_id)
+    }
+
+    /// Returns the log position that a read must wait for, if Raft's own lease holds. That check
+    /// would usually hide `bug`, so injecting the bug disables it.
+    pub(super) async fn read_position(&self, bug: Bug) -> Option<Linearizer<TypeConfig>> {
         let position = self.raft.get_local_read_linearizer(ReadPolicy::LeaseRead).await.ok();
-        if position.is_none() && is_injected(Bug::LongLease) {
+        if position.is_none() && is_injected(bug) {
             let committed = self.raft.metrics().borrow_watched().local_committed?;
             return Some(Linearizer::new(*self.raft.node_id(), committed, None, None));
         }
-        position.filter(|position| position.read_log_id().log_id().leader_id == vote.leader_id)
+        position
     }
 
     /// Returns true if a quorum confirms that it has elected no leader after the one that wrote
