@@ -35,9 +35,10 @@ pub(crate) fn column(input: &DeriveInput) -> Result<TokenStream> {
             let mut cases = vec![];
             let mut writers = vec![];
             let mut readers = vec![];
-            for syn::Variant { ident, fields, .. } in &data.variants {
+            for variant in &data.variants {
+                let syn::Variant { ident, fields, .. } = variant;
                 let Payload { ty, fields, encode, decode } = payload(fields)?;
-                let name = ident.unraw().to_string().to_kebab_case();
+                let name = case_name(variant)?;
                 let has_payload = ty.is_some();
                 writers.push(quote!(Self::#ident #fields => {
                     out.case(#name, #has_payload);
@@ -56,6 +57,21 @@ pub(crate) fn column(input: &DeriveInput) -> Result<TokenStream> {
         Data::Union(_) => return Err(Error::new_spanned(input, "a union cannot be stored")),
     };
     Ok(implement(&input.ident, ty, encode, decode))
+}
+
+/// Returns the stored name of a variant: that in `#[column(name = "...")]`, or else its WIT name.
+pub(crate) fn case_name(variant: &syn::Variant) -> Result<String> {
+    let mut name = variant.ident.unraw().to_string().to_kebab_case();
+    for attribute in variant.attrs.iter().filter(|attribute| attribute.path().is_ident("column")) {
+        attribute.parse_nested_meta(|option| {
+            if !option.path.is_ident("name") {
+                return Err(option.error("expected name"));
+            }
+            name = option.value()?.parse::<LitStr>()?.value();
+            Ok(())
+        })?;
+    }
+    Ok(name)
 }
 
 pub(crate) fn flags(input: &syn::ItemEnum) -> TokenStream {

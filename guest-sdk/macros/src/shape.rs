@@ -37,6 +37,8 @@ pub(crate) enum Collection {
 #[derive(Clone)]
 pub(crate) struct Body {
     pub ident: Ident,
+    /// The label of a variant's case in WIT.
+    pub label: String,
     /// The name of the WIT record, if the fields have names.
     pub record: Option<String>,
     pub fields: Vec<(Member, Shape)>,
@@ -148,7 +150,7 @@ impl Body {
         };
         let mut user = quote!(#ident { #(#members: #user),* });
         if let Some((parent, name)) = parent {
-            let case = format_ident!("{}", ident.to_string().to_upper_camel_case());
+            let case = format_ident!("{}", self.label.to_upper_camel_case());
             let (name, payload) =
                 (named(name), (!self.fields.is_empty()).then(|| quote!((#bound))));
             (user, bound) = (quote!(#parent::#user), quote!(#name::#case #payload));

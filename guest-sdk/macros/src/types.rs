@@ -13,6 +13,7 @@ use syn::{
     PathArguments, Result, Type,
 };
 
+use crate::column::case_name;
 use crate::shape::{Body, Collection, Shape};
 
 const PRIMITIVES: &str = "bool char f32 f64 i8 i16 i32 i64 u8 u16 u32 u64 String";
@@ -149,7 +150,8 @@ impl<'a> Types<'a> {
         if let Some(name) = &record {
             self.define(ident, attributes, ("record", name), &lines)?;
         }
-        Ok(Body { ident: ident.clone(), record, fields: fields.members().zip(shapes).collect() })
+        let fields = fields.members().zip(shapes).collect();
+        Ok(Body { ident: ident.clone(), label: kebab(ident), record, fields })
     }
 
     fn variants(&mut self, item: &ItemEnum) -> Result<Shape> {
@@ -157,13 +159,20 @@ impl<'a> Types<'a> {
         let (mut cases, mut lines) = (vec![], String::new());
         for variant in &item.variants {
             let case = kebab(&variant.ident);
-            let body = self.body(&variant.ident, format!("{name}-{case}"), &[], &variant.fields)?;
+            let mut body =
+                self.body(&variant.ident, format!("{name}-{case}"), &[], &variant.fields)?;
+            // The host restores a name that is escaped in this way; see `aspen.wit`.
+            let stored = case_name(variant)?;
+            if stored != case {
+                let digits: String = stored.bytes().map(|byte| format!("{byte:02x}")).collect();
+                body.label = format!("utf8-x{digits}");
+            }
             let mut payload = String::new();
             if !body.fields.is_empty() {
                 (keyword, payload) =
                     ("variant", format!("({})", wit(&Shape::Struct(body.clone()))));
             }
-            lines += &line(8, &variant.attrs, &format!("{}{payload},", escape(&case)));
+            lines += &line(8, &variant.attrs, &format!("{}{payload},", escape(&body.label)));
             cases.push(body);
         }
         self.define(&item.ident, &item.attrs, (keyword, &name), &lines)?;

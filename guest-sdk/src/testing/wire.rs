@@ -46,7 +46,16 @@ pub(super) fn field_name(wit: &str) -> String {
     wit.to_lowercase().replace('-', "_") + escape
 }
 
+/// Returns the name that serde has for a case. A name that WIT does not allow comes from
+/// `#[column(name = "...")]`, and its variant needs the same name in `#[serde(rename = "...")]`.
 fn case_name(wit: &str) -> String {
+    let is_word = |word: &str| {
+        let has_one_case = word == word.to_lowercase() || word == word.to_uppercase();
+        !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric()) && has_one_case
+    };
+    if !wit.starts_with(|first: char| first.is_ascii_alphabetic()) || !wit.split('-').all(is_word) {
+        return wit.into();
+    }
     let words = wit.split('-').filter_map(|word| word.split_at_checked(1));
     words.map(|(first, rest)| first.to_uppercase() + &rest.to_lowercase()).collect()
 }
