@@ -167,7 +167,7 @@ pub enum DataCommand {
     Versions(changes::Versions),
     /// Print a consistent snapshot of keys, values and versions as JSON lines or CSV.
     Export(keys::Export),
-    /// Import keys and values from JSON lines or CSV in the `export` format.
+    /// Import the tables of a pg_dump file, or keys and values in the `export` format.
     Import(Import),
 }
 

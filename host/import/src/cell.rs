@@ -3,10 +3,11 @@
 //! Guarantees that a text has at most one meaning for a type, and that nothing is rounded. Out of
 //! scope: nulls, and the range of a value, which building the row checks.
 
-use aspen_tables::TableError;
-use aspen_tables::scalar::{parse_date, parse_decimal, parse_timestamp};
+use aspen_tables::chrono::{Datelike, TimeDelta};
+use aspen_tables::scalar::{Timestamp, parse_date, parse_decimal, parse_timestamp, to_micros};
 use aspen_tables::types::Type;
 use aspen_tables::value::Value;
+use aspen_tables::{TableError, TableErrorKind};
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 /// Parses the cells of one column.
@@ -14,6 +15,8 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 pub struct CellParser {
     /// True if a timestamp had no offset.
     pub has_assumed_utc: bool,
+    /// True if PostgreSQL wrote the cells. Bytes without `\x` are then not hexadecimal.
+    is_from_dump: bool,
 }
 
 /// The remainder of an array of PostgreSQL, or of a literal of Python.
@@ -24,12 +27,20 @@ struct Literal<'a> {
 }
 
 impl CellParser {
+    pub(crate) fn for_dump() -> CellParser {
+        CellParser { has_assumed_utc: false, is_from_dump: true }
+    }
+
     /// Parses a value that is not null.
     pub fn parse(&mut self, ty: &Type, text: &str) -> Result<Value, TableError> {
         let ty = ty.required();
         let parsed = match ty {
             Type::String => Some(text.into()),
             Type::Bool => boolean(text),
+            Type::Bytes if self.is_from_dump && !text.starts_with("\\x") => {
+                let malformed = || TableErrorKind::Invalid.error("expected the text of a bytea");
+                return escaped_bytes(text).map(Value::Bytes).ok_or_else(malformed);
+            }
             Type::Bytes => self.bytes(text),
             Type::Decimal(_) => return parse_decimal(text).map(Value::from),
             Type::Date => return parse_date(text).map(Value::from),
@@ -49,6 +60,9 @@ impl CellParser {
             _ => "Z",
         };
         let time = parse_timestamp(text).or_else(|error| {
+            if let Some(time) = historical_timestamp(text) {
+                return Ok(time);
+            }
             let time = parse_timestamp(&[text, rest].concat()).map_err(|_| error)?;
             self.has_assumed_utc = true;
             Ok::<_, TableError>(time)
@@ -199,6 +213,48 @@ impl Literal<'_> {
     }
 }
 
+/// Parses the escape format of `bytea`, in which a backslash precedes three octal digits or itself.
+fn escaped_bytes(text: &str) -> Option<Vec<u8>> {
+    let mut bytes = vec![];
+    let mut rest = text.as_bytes();
+    loop {
+        let (byte, length) = match *rest {
+            [] => return Some(bytes),
+            [b'\\', b'\\', ..] => (b'\\', 2),
+            [b'\\', high @ b'0'..=b'3', middle @ b'0'..=b'7', low @ b'0'..=b'7', ..] => {
+                (64 * (high - b'0') + 8 * (middle - b'0') + (low - b'0'), 4)
+            }
+            [b'\\', ..] => return None,
+            [byte, ..] => (byte, 1),
+        };
+        bytes.push(byte);
+        rest = &rest[length..];
+    }
+}
+
+/// Parses the times that PostgreSQL writes and RFC 3339 cannot: those whose offset has seconds, and
+/// those whose local year is outside 1 to 9999, such as `0001-12-31 19:03:58-04:56:02 BC`.
+fn historical_timestamp(text: &str) -> Option<Timestamp> {
+    let before_era = text.strip_suffix(" BC");
+    let (day, time) = before_era.unwrap_or(text).split_once(' ')?;
+    let (year, month_and_day) = day.split_once('-').filter(|(year, _)| year.len() >= 4)?;
+    let year = i32::from(year.parse::<u16>().ok().filter(|year| *year > 0)?);
+    let (clock, offset) = time.split_at(time.find(['+', '-'])?);
+
+    // Every day exists in the year 2000. The year before 1 is numbered 0.
+    let local = parse_timestamp(&format!("2000-{month_and_day} {clock}Z")).ok()?;
+    let local = local.with_year(if before_era.is_some() { 1 - year } else { year })?;
+
+    let mut seconds = 0;
+    let mut units = [3600, 60, 1].into_iter();
+    for part in offset[1..].split(':') {
+        let [tens @ b'0'..=b'5', ones @ b'0'..=b'9'] = *part.as_bytes() else { return None };
+        seconds += units.next()? * i64::from(10 * (tens - b'0') + (ones - b'0'));
+    }
+    let offset = TimeDelta::seconds(if offset.starts_with('-') { -seconds } else { seconds });
+    local.checked_sub_signed(offset).filter(|time| to_micros(*time).is_ok())
+}
+
 /// Returns the name that equals `text`, or else the only one that differs from it just in case and
 /// in spaces, or in hyphens and underscores between its words.
 pub fn similar<'a>(names: impl Iterator<Item = &'a str> + Clone, text: &str) -> Option<&'a str> {
@@ -251,6 +307,13 @@ mod tests {
             ),
             (json!("timestamp"), "2030-01-31", r#""2030-01-31T00:00:00Z""#),
             (json!("timestamp"), "2030-01-31 08:00:00.5", r#""2030-01-31T08:00:00.500Z""#),
+            (
+                json!("timestamp"),
+                "1900-01-01 05:21:10.25+05:21:10",
+                r#""1900-01-01T00:00:00.250Z""#,
+            ),
+            (json!("timestamp"), "0001-12-31 19:03:58-04:56:02 BC", r#""0001-01-01T00:00:00Z""#),
+            (json!("timestamp"), "10000-01-01 00:59:59+01", r#""9999-12-31T23:59:59Z""#),
             (json!({"enum": ["InReview", "Done"]}), "in_review", r#""InReview""#),
             (
                 strings(),
@@ -271,6 +334,15 @@ mod tests {
     }
 
     #[test]
+    fn bytes_in_a_dump_are_hexadecimal_only_with_a_prefix() {
+        let parse = |text| CellParser::for_dump().parse(&Type::Bytes, text).ok();
+        assert_eq!(parse("\\x61"), Some(Value::Bytes(vec![0x61])));
+        assert_eq!(parse("61"), Some(Value::Bytes(b"61".into())));
+        assert_eq!(parse(r"\211a\\"), Some(Value::Bytes(b"\x89a\\".into())));
+        assert_eq!(parse(r"\400"), None);
+    }
+
+    #[test]
     fn doubtful_cells_are_rejected() {
         for (ty, text) in [
             (json!("bool"), "2"),
@@ -278,6 +350,9 @@ mod tests {
             (json!("s64"), "9007199254740993.0"),
             (json!("bytes"), r"b'\u0100'"),
             (json!("timestamp"), "1700000000"),
+            (json!("timestamp"), "0044-03-15 12:00:00+00:49:56 BC"),
+            (json!("timestamp"), "1900-02-29 12:00:00+00:49:56"),
+            (json!("timestamp"), "2030-01-31 08:00:00+01:00:00:00"),
             (json!("date"), "2030-01-31 08:00:00"),
             (json!("date"), "0044-03-15 BC"),
             (json!("date"), "infinity"),

@@ -13,7 +13,7 @@ use crate::cell::{CellParser, similar};
 use crate::format::with_version;
 
 /// The options that relate columns to fields.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct MappingOptions {
     /// Import a column into a field with another name; may be repeated.
     #[arg(long, value_name = "COLUMN=FIELD", value_parser = assignment)]
@@ -81,22 +81,25 @@ impl Mapping {
         if skip.iter().any(|it| it.eq_ignore_ascii_case(column)) {
             return Ok(None);
         }
-        let mapped = map.iter().find(|it| it.0.eq_ignore_ascii_case(column));
+        // PostgreSQL's columns may differ only in case.
+        let exact = map.iter().find(|(name, _)| name == column);
+        let mapped = exact.or_else(|| map.iter().find(|it| it.0.eq_ignore_ascii_case(column)));
         self.field(mapped.map_or(column, |it| &it.1)).map(Some)
     }
 
-    /// Checks that a header has each column that an option names, and each required field once.
-    pub fn check_header(
-        &self,
-        columns: &[String],
-        targets: &[Option<Field>],
-    ) -> Result<(), String> {
-        let mut named = self.options.map.iter().map(|it| &it.0).chain(&self.options.skip);
-        if let Some(name) =
-            named.find(|it| !columns.iter().any(|column| column.eq_ignore_ascii_case(it)))
-        {
-            return Err(format!("there is no column {name}"));
+    /// Checks that a header has each column that an option names.
+    pub fn check_columns(&self, columns: &[String]) -> Result<(), String> {
+        let mapped = self.options.map.iter().map(|(column, _)| column);
+        for name in mapped.chain(&self.options.skip) {
+            if !columns.iter().any(|column| column.eq_ignore_ascii_case(name)) {
+                return Err(format!("there is no column {name}"));
+            }
         }
+        Ok(())
+    }
+
+    /// Checks that the columns and the options give each required field, and no field twice.
+    pub fn check_fields(&self, targets: &[Option<Field>]) -> Result<(), String> {
         let added =
             self.constants.iter().map(|it| &it.0).chain(self.generated.iter().map(|it| &it.0.name));
         let given = Vec::from_iter(targets.iter().flatten().map(|it| &it.name).chain(added));

@@ -1,4 +1,4 @@
-//! [`Reader`]: reads the rows of an import from JSON lines or CSV (RFC 4180).
+//! [`Reader`]: reads the rows of an import from JSON lines, CSV (RFC 4180) or `COPY`'s text.
 //!
 //! As in PostgreSQL's `COPY`, an empty cell is null and `""` is an empty string; the `csv` crate
 //! cannot distinguish them. Guarantees that a null becomes another value only with a note.
@@ -15,7 +15,7 @@ use aspen_tables::value::Value;
 use clap::Args;
 use serde_json::Value as Json;
 
-use crate::cell::{CellParser, similar};
+use crate::cell::CellParser;
 use crate::format::{INCOMPLETE_EXPORT, csv_header};
 use crate::mapping::Mapping;
 
@@ -25,15 +25,6 @@ const TEXT_BYTES_MAX: usize = 64 * ROW_BYTES_MAX;
 
 /// Spreadsheets start a UTF-8 file with this character.
 const BOM: &str = "\u{feff}";
-
-/// The first bytes of the plain format of `pg_dump`.
-const DUMP_START: &[u8] = b"--\n-- PostgreSQL database dump";
-
-/// The first bytes of its custom format.
-const ARCHIVE_START: &[u8] = b"PGDMP";
-
-/// Maximum length of the line that ends a table's rows in a dump: `\.` and CRLF.
-const END_BYTES_MAX: u64 = 4;
 
 /// What other tools write for a null.
 const NULL_MARKERS: [&str; 6] = ["NA", "N/A", "NULL", "null", "None", "\\N"];
@@ -84,16 +75,16 @@ pub struct Reader<R> {
     /// True if a row did not state its version.
     has_assumed_version: bool,
     has_skipped_index: bool,
-    /// The current block, if the input is the output of `pg_dump`.
-    block: Option<Block>,
 }
 
-/// The header of a table's rows in a dump. A partitioned table has one for each partition.
-#[derive(PartialEq)]
-struct Block {
-    /// The table's name, qualified by its schema.
-    name: String,
-    columns: Vec<String>,
+/// The place of a block of rows in a dump.
+pub(crate) struct BlockLayout {
+    /// The line before the first row.
+    pub header_line: u64,
+    /// The number of the table's rows in earlier blocks.
+    pub earlier_rows: u64,
+    /// For each column, true if trailing spaces are padding.
+    pub padded: Vec<bool>,
 }
 
 /// A column of a CSV file that is not skipped.
@@ -102,6 +93,7 @@ struct Column {
     default: Option<Value>,
     is_never_null: bool,
     is_never_empty: bool,
+    is_padded: bool,
     parser: CellParser,
     has_used_default: bool,
     has_had_null: bool,
@@ -111,6 +103,8 @@ struct Column {
 /// Splits the input into lines and cells.
 struct Records<R> {
     input: R,
+    /// True for the rows of a dump, in which every line is a row.
+    is_block: bool,
     /// The number of lines read so far.
     lines: u64,
     /// The first line and the text of the current record.
@@ -150,15 +144,6 @@ impl CsvOptions {
             || !(self.columns.is_empty() && self.force_not_null.is_empty())
     }
 
-    /// Returns true if the table `name` in a dump is the one to import into `table`.
-    fn selects(&self, name: &str, table: &str) -> bool {
-        let in_public = name.strip_prefix("public.");
-        match &self.from_table {
-            Some(wanted) => name == wanted || in_public == Some(wanted),
-            None => similar(in_public.into_iter(), table).is_some(),
-        }
-    }
-
     fn null(&self) -> &str {
         self.null.as_deref().unwrap_or_default()
     }
@@ -170,62 +155,79 @@ impl<R: BufRead> Reader<R> {
         input: R,
         table: Descriptor,
         mapping: Mapping,
-        mut csv: Option<CsvOptions>,
+        csv: Option<CsvOptions>,
     ) -> Result<Self, String> {
-        let (lines, start, text, unquoted, cells) = Default::default();
-        let records = Records { input, lines, start, text, unquoted, cells };
-        let (rows, has_assumed_version, has_skipped_index) = Default::default();
-        let mut reader = Self {
+        let mut reader = Self::without_columns(Records::new(input), table, mapping);
+        let Some(options) = csv else { return Ok(reader) };
+        if options.from_table.is_some() {
+            return Err("--from-table needs the plain output of pg_dump".into());
+        }
+        if options.null() == "\\N" && options.delimiter == Some(b'\t') {
+            return Err("tabs and \\N indicate backslash escapes; use --copy-text".into());
+        }
+
+        let mut names = options.columns.clone();
+        if names.is_empty() {
+            if !reader.records.start(false)? {
+                return Err("the header row is missing".into());
+            }
+            let header = reader.records.split(&options)?;
+            let cells = header.map_err(|reason| format!("header row: {reason}"))?;
+            names.extend(cells.map(|(name, _)| name.to_string()));
+        }
+        let in_header = |reason| format!("header row: {reason}");
+        let targets = reader.targets(&names).map_err(in_header)?;
+        reader.mapping.check_columns(&names).map_err(in_header)?;
+        let columns = reader.columns(targets, &options).map_err(in_header)?;
+        reader.csv = Some((options, columns));
+        Ok(reader)
+    }
+
+    /// Starts reading a block of a dump, whose columns are in `options`. The mapping may name
+    /// columns that only other blocks have.
+    pub(crate) fn of_block(
+        input: R,
+        table: Descriptor,
+        mapping: Mapping,
+        mut options: CsvOptions,
+        layout: BlockLayout,
+    ) -> Result<Self, String> {
+        let records = Records::of_block(input, layout.header_line);
+        let mut reader = Self::without_columns(records, table, mapping);
+        reader.rows = layout.earlier_rows;
+        options.copy_text = true;
+        let targets = reader.targets(&options.columns)?;
+        let mut columns = reader.columns(targets, &options)?;
+        for (column, is_padded) in columns.iter_mut().zip(layout.padded) {
+            if let Some(column) = column {
+                column.is_padded = is_padded;
+                column.parser = CellParser::for_dump();
+            }
+        }
+        reader.csv = Some((options, columns));
+        Ok(reader)
+    }
+
+    fn without_columns(records: Records<R>, table: Descriptor, mapping: Mapping) -> Self {
+        Self {
             records,
             table,
             mapping,
             csv: None,
-            block: None,
-            rows,
-            has_assumed_version,
-            has_skipped_index,
-        };
-        let start = reader.records.input.fill_buf().map_err(|error| error.to_string())?;
-        let is_dump = start.starts_with(DUMP_START);
-        if start.starts_with(ARCHIVE_START) {
-            return Err("this is an archive of pg_dump; convert it with `pg_restore -f -`".into());
-        } else if is_dump {
-            let options = csv.get_or_insert_default();
-            if options.null.is_some() || options.delimiter.is_some() {
-                return Err("a dump has a fixed format; omit --null and --delimiter".into());
-            }
-            options.copy_text = true;
-        } else if csv.as_ref().is_some_and(|it| it.from_table.is_some()) {
-            return Err("--from-table needs the plain output of pg_dump".into());
+            rows: 0,
+            has_assumed_version: false,
+            has_skipped_index: false,
         }
-        if let Some(options) = csv {
-            if options.null() == "\\N" && options.delimiter == Some(b'\t') {
-                return Err("tabs and \\N indicate backslash escapes; use --copy-text".into());
-            }
-            let mut names = options.columns.clone();
-            if is_dump {
-                let table = &reader.table.name;
-                let mut others = vec![];
-                let Some(block) = reader.records.find_block(&options, table, &mut others)? else {
-                    return Err(missing_block(&options, table, &others));
-                };
-                eprintln!("aspen: note: reading the rows of {}", block.name);
-                names = if names.is_empty() { block.columns.clone() } else { names };
-                reader.block = Some(block);
-            }
-            if names.is_empty() {
-                if !reader.records.start(false)? {
-                    return Err("the header row is missing".into());
-                }
-                let header = reader.records.split(&options)?;
-                let cells = header.map_err(|reason| format!("header row: {reason}"))?;
-                names.extend(cells.map(|(name, _)| name.to_string()));
-            }
-            let columns = reader.columns(&names, &options);
-            reader.csv =
-                Some((options, columns.map_err(|reason| format!("header row: {reason}"))?));
-        }
-        Ok(reader)
+    }
+
+    /// Returns the table that the rows belong to.
+    pub fn table(&self) -> &Descriptor {
+        &self.table
+    }
+
+    /// Returns the number of rows so far.
+    pub(crate) fn rows(&self) -> u64 {
+        self.rows
     }
 
     /// Returns the next row, or `None` at the end of the input.
@@ -252,31 +254,18 @@ impl<R: BufRead> Reader<R> {
 
     /// Reads the first line of the next row. Returns false if there is none.
     fn start_row(&mut self) -> Result<bool, String> {
-        let Self { records, table, csv, block, .. } = self;
-        while records.start(csv.as_ref().is_some_and(|(_, columns)| columns.len() == 1))? {
-            let ended = csv.as_ref().filter(|it| it.0.copy_text && records.is_end_of_block());
-            let Some((options, _)) = ended else { return Ok(true) };
-            let Some(block) = block else {
-                return match records.start(false)? {
-                    true => Err(format!("line {}: the input continues after \\.", records.start)),
-                    false => Ok(false),
-                };
-            };
-            let Some(next) = records.find_block(options, &table.name, &mut vec![])? else {
-                return Ok(false);
-            };
-            if next != *block {
-                return Err(format!(
-                    "line {}: the dump also has {} ({}), which differs from the {} that was read; \
-                     use --from-table, or export the rows with COPY",
-                    records.start,
-                    next.name,
-                    next.columns.join(", "),
-                    block.name
-                ));
-            }
+        let Self { records, csv, .. } = self;
+        if !records.start(csv.as_ref().is_some_and(|(_, columns)| columns.len() == 1))? {
+            return Ok(false);
         }
-        if block.is_some() { Err("the dump ends within the table".into()) } else { Ok(false) }
+        let is_copy_text = csv.as_ref().is_some_and(|(options, _)| options.copy_text);
+        if !is_copy_text || records.text.trim_ascii_end() != b"\\." {
+            return Ok(true);
+        }
+        if records.start(false)? {
+            return Err(format!("line {}: the input continues after \\.", records.start));
+        }
+        Ok(false)
     }
 
     /// Returns what has been assumed about the rows so far.
@@ -313,11 +302,8 @@ impl<R: BufRead> Reader<R> {
         notes
     }
 
-    fn columns(
-        &mut self,
-        names: &[String],
-        options: &CsvOptions,
-    ) -> Result<Vec<Option<Column>>, String> {
+    /// Returns the field of each column that is not skipped.
+    fn targets(&mut self, names: &[String]) -> Result<Vec<Option<Field>>, String> {
         let mut targets = vec![];
         for (at, name) in names.iter().enumerate() {
             targets.push(match self.mapping.target(name) {
@@ -333,7 +319,15 @@ impl<R: BufRead> Reader<R> {
                 Ok(field) => field.cloned(),
             });
         }
-        self.mapping.check_header(names, &targets)?;
+        Ok(targets)
+    }
+
+    fn columns(
+        &self,
+        targets: Vec<Option<Field>>,
+        options: &CsvOptions,
+    ) -> Result<Vec<Option<Column>>, String> {
+        self.mapping.check_fields(&targets)?;
         let fields = |names: &[String]| -> Result<Vec<_>, _> {
             names.iter().map(|name| self.mapping.field(name)).collect()
         };
@@ -343,6 +337,7 @@ impl<R: BufRead> Reader<R> {
             default: field.default_value(),
             is_never_null: never_null.contains(&&field),
             is_never_empty: never_empty.contains(&&field),
+            is_padded: false,
             field,
             parser: CellParser::default(),
             has_used_default: false,
@@ -353,7 +348,37 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
+/// Calls `visit` with the line and the cells of each row in a block of a dump. `None` is null.
+/// Skips malformed rows, which an import reports.
+pub(crate) fn for_each_row(
+    block: impl BufRead,
+    header_line: u64,
+    mut visit: impl FnMut(u64, &[Option<&str>]),
+) -> Result<(), String> {
+    let options = CsvOptions { copy_text: true, ..CsvOptions::default() };
+    let mut records = Records::of_block(block, header_line);
+    while records.start(true)? {
+        let line = records.start;
+        if let Ok(cells) = records.split(&options)? {
+            visit(
+                line,
+                &Vec::from_iter(cells.map(|(text, is_present)| is_present.then_some(text))),
+            );
+        }
+    }
+    Ok(())
+}
+
 impl<R: BufRead> Records<R> {
+    fn new(input: R) -> Self {
+        let (text, unquoted, cells) = Default::default();
+        Self { input, is_block: false, lines: 0, start: 0, text, unquoted, cells }
+    }
+
+    fn of_block(input: R, header_line: u64) -> Self {
+        Self { is_block: true, lines: header_line, ..Self::new(input) }
+    }
+
     /// Reads the next line. Returns false at the end of the input.
     fn start(&mut self, keeps_blank_lines: bool) -> Result<bool, String> {
         loop {
@@ -361,6 +386,9 @@ impl<R: BufRead> Records<R> {
             self.start = self.lines + 1;
             if !self.append_line()? {
                 return Ok(false);
+            }
+            if self.is_block {
+                return Ok(true);
             }
             if self.start == 1 && self.text.starts_with(BOM.as_bytes()) {
                 self.text.drain(..BOM.len());
@@ -373,45 +401,6 @@ impl<R: BufRead> Records<R> {
                 _ => return Ok(true),
             }
         }
-    }
-
-    /// Skips to the next rows of a table in a dump. Adds the tables before them to `others`.
-    fn find_block(
-        &mut self,
-        options: &CsvOptions,
-        table: &str,
-        others: &mut Vec<String>,
-    ) -> Result<Option<Block>, String> {
-        while self.start(false)? {
-            let line = String::from_utf8_lossy(self.text.trim_ascii_end()).replace('"', "");
-            let copy = line.strip_prefix("COPY ").and_then(|it| it.strip_suffix(") FROM stdin;"));
-            let Some((name, columns)) = copy.and_then(|it| it.split_once(" (")) else { continue };
-            if options.selects(name, table) {
-                let columns = columns.split(", ").map(String::from).collect();
-                return Ok(Some(Block { name: name.into(), columns }));
-            }
-            others.push(name.to_string());
-            self.skip_block().map_err(|error| error.to_string())?;
-        }
-        Ok(None)
-    }
-
-    /// Skips the rows of another table, which may be of any length.
-    fn skip_block(&mut self) -> std::io::Result<()> {
-        loop {
-            self.text.clear();
-            self.lines += 1;
-            let bytes = (&mut self.input).take(END_BYTES_MAX).read_until(b'\n', &mut self.text)?;
-            if bytes == 0 || self.is_end_of_block() {
-                return Ok(());
-            } else if !self.text.ends_with(b"\n") {
-                self.input.skip_until(b'\n')?;
-            }
-        }
-    }
-
-    fn is_end_of_block(&self) -> bool {
-        self.text.trim_ascii_end() == b"\\."
     }
 
     fn append_line(&mut self) -> Result<bool, String> {
@@ -541,14 +530,6 @@ impl Column {
     }
 }
 
-fn missing_block(options: &CsvOptions, table: &str, others: &[String]) -> String {
-    if others.is_empty() {
-        return "the dump has no COPY data; run pg_dump without --inserts or --schema-only".into();
-    }
-    let wanted = options.from_table.clone().unwrap_or_else(|| format!("public.{table}"));
-    format!("the dump has no table {wanted}; pass one of [{}] to --from-table", others.join(", "))
-}
-
 fn parse_cells<'a, 't>(
     table: &Descriptor,
     options: &CsvOptions,
@@ -566,8 +547,11 @@ fn parse_cells<'a, 't>(
         }
     }
     let mut fields = Vec::with_capacity(columns.len() + 1);
-    for (column, cell) in columns.iter_mut().zip(cells) {
+    for (column, mut cell) in columns.iter_mut().zip(cells) {
         if let Some(column) = column {
+            if column.is_padded {
+                cell.0 = cell.0.trim_end_matches(' ');
+            }
             // Most cells are plain integers or text, which need none of the general rules.
             let text = Some(cell.0).filter(|it| !it.is_empty() && *it != null);
             match (&column.field.ty, text) {

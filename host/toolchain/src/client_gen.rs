@@ -11,7 +11,7 @@
 
 pub mod error;
 
-mod names;
+pub(crate) mod names;
 
 mod model;
 
@@ -19,8 +19,8 @@ mod uploaded;
 mod wit;
 pub mod interface;
 mod write;
-mod typescript;
-mod python;
+pub(crate) mod typescript;
+pub(crate) mod python;
 mod tables;
 
 use std::path::Path;

@@ -5,15 +5,16 @@
 //! Modules in dependency order; each may import only earlier ones:
 //! - `language`: the languages of functions and clients
 //! - `declarations`: routing directives in WIT
-//! - `build`, `scaffold`: new functions and their components
+//! - `build`: the component of a project
 //! - `sources`: detects changes to a project's source files
 //! - `test_engine`: runs a component for the tests of its project
 //! - `client_gen`: typed client generation
+//! - `scaffold`: new projects
 
 pub mod language;
 pub mod declarations;
 pub mod build;
-pub mod scaffold;
 pub mod sources;
 pub mod test_engine;
 pub mod client_gen;
+pub mod scaffold;

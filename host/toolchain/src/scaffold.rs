@@ -8,24 +8,45 @@ use std::path::{Path, PathBuf};
 
 use snafu::{ResultExt, Snafu, ensure};
 
+pub use self::tables::{REPORT_FILE, Tables};
 use self::template::Template;
 use crate::language::Language;
 
 mod lock;
 mod python;
 mod rust;
+mod tables;
 mod template;
 mod typescript;
 
-/// Creates the function `name` in a directory of the same name. Returns the path at which
-/// `aspen build` writes its component.
-pub fn create(name: &str, language: Language) -> Result<PathBuf, ScaffoldError> {
+/// Checks that a project can be created, before work that may take long.
+pub fn check_name(name: &str) -> Result<(), ScaffoldError> {
     let letters = name.bytes().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-');
     let words = name.split('-').all(|word| word.starts_with(|c: char| c.is_ascii_lowercase()));
     let fits = name.len() <= aspen_core::limits::NAME_BYTES_MAX;
     ensure!(letters && words && fits, InvalidNameSnafu { name });
+    ensure!(!Path::new(name).exists(), ExistsSnafu { name });
+    Ok(())
+}
+
+/// Like [`create`], but the project declares `tables` instead of the example's counters.
+pub fn create_with_tables(
+    name: &str,
+    language: Language,
+    tables: &Tables,
+) -> Result<PathBuf, ScaffoldError> {
+    let component = create(name, language)?;
+    for (path, text) in tables::files(tables, language) {
+        write(&Path::new(name).join(path), text.as_bytes())?;
+    }
+    Ok(component)
+}
+
+/// Creates the function `name` in a directory of the same name. Returns the path at which
+/// `aspen build` writes its component.
+pub fn create(name: &str, language: Language) -> Result<PathBuf, ScaffoldError> {
+    check_name(name)?;
     let root = PathBuf::from(name);
-    ensure!(!root.exists(), ExistsSnafu { name });
     let template = match language {
         Language::Rust => rust::template(name),
         Language::Typescript => typescript::template(name),

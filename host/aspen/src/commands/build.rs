@@ -3,16 +3,18 @@
 use std::path::{Path, PathBuf};
 
 use aspen_functions::check;
+use aspen_import::{Design, Input, ProposedTable};
 use clap::Args;
 
+use crate::commands::common::rows::open;
 use crate::failure::Failure;
-use crate::print::{print_line, warn};
+use crate::print::{Table, print_line, progress_bar, warn};
 use aspen_toolchain::build::{BuildError, BuildOptions, build, componentize};
 use aspen_toolchain::client_gen::error::ClientGenError;
 use aspen_toolchain::client_gen::{Options, from_path, signatures};
 use aspen_toolchain::declarations::{declare, derived_wit};
 use aspen_toolchain::language::Language;
-use aspen_toolchain::scaffold;
+use aspen_toolchain::scaffold::{self, REPORT_FILE, Tables};
 
 /// `aspen new`
 #[derive(Debug, Args)]
@@ -22,6 +24,10 @@ pub struct New {
     /// The language of the function
     #[arg(long, value_enum, default_value = "rust")]
     pub lang: Language,
+    /// Declare the tables, keys, indexes and enums in this output of pg_dump, which may be
+    /// compressed with gzip; `-` reads standard input.
+    #[arg(long, value_name = "FILE")]
+    pub from_dump: Option<PathBuf>,
 }
 
 /// `aspen build`
@@ -51,10 +57,55 @@ pub struct Build {
 pub fn new(options: &New) -> Result<(), Failure> {
     let name = &options.name;
     let language = options.lang;
+    if let Some(dump) = &options.from_dump {
+        return new_from_dump(name, language, dump);
+    }
     let component = scaffold::create(name, language)?;
     let upload = format!("aspen upload {} --name {name}", component.display());
     let next = format!("aspen test {name}\n  aspen build {name}\n  {upload}");
     print_line(&format!("Created a {language} function in {name}/. Next:\n  {next}"))
+}
+
+/// Creates a project that declares the tables of a dump.
+fn new_from_dump(name: &str, language: Language, file: &Path) -> Result<(), Failure> {
+    scaffold::check_name(name)?;
+    let bar = progress_bar("{spinner} examining the rows: {bytes}");
+    let read = |input: Input| match input.is_dump {
+        true => Design::of_dump(input.content),
+        false => Err("this is not the plain output of pg_dump".into()),
+    };
+    let design = Input::open(Box::new(bar.wrap_read(open(file)?)), false).and_then(read);
+    bar.finish_and_clear();
+    let design =
+        design.map_err(|reason| Failure::usage(format!("{}: {reason}", file.display())))?;
+
+    let schemas = design.tables.iter().map(|table| table.schema.clone()).collect();
+    let tables = Tables { schemas, enums: design.enums.clone(), report: design.report() };
+    let component = scaffold::create_with_tables(name, language, &tables)?;
+
+    let mut table = Table::new("table, tag, rest of the key, >indexes");
+    for ProposedTable { schema, .. } in &design.tables {
+        table.row(&[
+            &schema.name,
+            &schema.key[0],
+            &schema.key[1..].join(", "),
+            &schema.indexes.len(),
+        ]);
+    }
+    table.print()?;
+    let mut text = String::from("\n");
+    if !design.omitted.is_empty() {
+        text += "Not carried over, or changed:\n";
+    }
+    for (kind, items) in &design.omitted {
+        text += &format!("  {kind}: {}\n", items.len());
+    }
+    print_line(&format!(
+        "{text}Created a {language} function in {name}/. Review {name}/{REPORT_FILE}. Next:\n  \
+         aspen build {name}\n  aspen upload {} --name {name}\n  aspen data import {}",
+        component.display(),
+        file.display()
+    ))
 }
 
 /// Builds a function and writes the component if it passes the same validation that a node

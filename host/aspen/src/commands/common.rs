@@ -6,6 +6,7 @@ pub mod dry_run;
 pub mod full_disk;
 pub mod idempotency;
 pub mod names;
+pub mod rows;
 pub mod schema_progress;
 pub mod serving;
 pub mod values;

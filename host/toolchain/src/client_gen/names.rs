@@ -4,7 +4,7 @@
 //! trailing `_`, as in `wit-bindgen`.
 
 /// Reserved field names: Rust's keywords, including those of later editions.
-pub(super) const KEYWORDS: &[&str] = &[
+pub(crate) const KEYWORDS: &[&str] = &[
     "abstract", "as", "async", "await", "become", "box", "break", "const", "continue", "crate",
     "do", "dyn", "else", "enum", "extern", "false", "final", "fn", "for", "gen", "if", "impl",
     "in", "let", "loop", "macro", "match", "mod", "move", "mut", "override", "priv", "pub", "ref",
@@ -31,7 +31,7 @@ pub(super) fn snake(wit: &str, reserved: &[&str]) -> String {
 }
 
 /// Converts a WIT name to the Rust name of a type or enum variant.
-pub(super) fn camel(wit: &str) -> String {
+pub(crate) fn camel(wit: &str) -> String {
     let capital = |word: &str| {
         let (first, rest) = word.split_at(1);
         first.to_ascii_uppercase() + &rest.to_ascii_lowercase()
@@ -45,7 +45,7 @@ pub(super) fn camel(wit: &str) -> String {
 
 /// Converts a name from a table schema, which may be any string, to a WIT name: `unitPrice` becomes
 /// `unit-price`, and `3d` becomes `x3d`.
-pub(super) fn identifier(name: &str) -> String {
+pub(crate) fn identifier(name: &str) -> String {
     let mut separated = String::new();
     let mut previous = ' ';
     for letter in name.chars() {
@@ -64,7 +64,7 @@ pub(super) fn identifier(name: &str) -> String {
 }
 
 /// Returns a string literal for Python or TypeScript.
-pub(super) fn quoted(text: &str, quote: char) -> String {
+pub(crate) fn quoted(text: &str, quote: char) -> String {
     let escape = |it: char| match it {
         _ if it == quote || it == '\\' => format!("\\{it}"),
         _ if it.is_control() => format!("\\u{:04x}", u32::from(it)),

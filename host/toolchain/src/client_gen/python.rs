@@ -12,7 +12,7 @@ use crate::client_gen::names::quoted;
 
 /// Reserved words that cannot be used as field, parameter or method names. Source: The Python
 /// Language Reference 3.14, section 2.3.1.
-const KEYWORDS: &[&str] = &[
+pub(crate) const KEYWORDS: &[&str] = &[
     "False", "None", "True", "and", "as", "assert", "async", "await", "break", "class", "continue",
     "def", "del", "elif", "else", "except", "finally", "for", "from", "global", "if", "import",
     "in", "is", "lambda", "nonlocal", "not", "or", "pass", "raise", "return", "try", "while",

@@ -13,7 +13,7 @@ use crate::client_gen::names::quoted;
 
 /// Reserved words that cannot be used as parameter names. Source: ECMAScript 2025, including the
 /// words reserved in strict mode.
-pub(super) const KEYWORDS: &[&str] = &[
+pub(crate) const KEYWORDS: &[&str] = &[
     "arguments",
     "await",
     "break",

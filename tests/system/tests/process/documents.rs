@@ -21,11 +21,16 @@ const CLUSTER: &str =
 
 /// Starts PostgreSQL until the script ends, and sets the variables with which `psql` finds it.
 const POSTGRESQL: &str = r#"mkfifo variables running
-PGPORT=25433 pg_virtualenv -t sh -c 'env | sed -n "s/^PG/export PG/p" > variables; cat running' &
+pg_virtualenv -t sh -c 'env | sed -n "s/^PG/export PG/p" > variables; cat running' &
 . ./variables
 exec 9> running
 trap 'exec 9>&-; kill %1 || true; wait' EXIT
 "#;
+
+/// Starts a cluster and PostgreSQL. Concurrent tests would choose the same free port.
+fn with_postgresql(port: u16) -> String {
+    format!("{CLUSTER}export PGPORT={port}\n{POSTGRESQL}")
+}
 
 /// Defines one test per page, given a script that sets up the page's prerequisites.
 macro_rules! pages {
@@ -58,7 +63,8 @@ pages! {
     quotas: "docs/operations/quotas.md", CLUSTER;
     managing_tables: "docs/operations/tables.md", &users();
     sql: "docs/guides/sql.md", &users();
-    from_postgresql: "docs/guides/from-postgresql.md", &[CLUSTER, POSTGRESQL].concat();
+    importing_dumps: "docs/guides/importing-dumps.md", &with_postgresql(25434);
+    from_postgresql: "docs/guides/from-postgresql.md", &with_postgresql(25433);
     tables: "docs/guides/table-migrations.md", &seats();
     canaries: "docs/guides/canaries.md", &counter();
     debugging_functions: "docs/guides/debugging-functions.md", &counter();

@@ -55,29 +55,6 @@ fn process_import_reads_what_postgresql_writes() {
 }
 
 #[test]
-fn process_import_reads_one_table_of_a_dump() {
-    let node = Node::start(1);
-    create(&node, "staff", "id u32", &["id"], json!([]));
-    let import = |names: &[&str]| {
-        let block = |(id, name)| format!("COPY {name} (id) FROM stdin;\n{id:06}\n\\.\n");
-        let blocks: String = names.iter().enumerate().map(block).collect();
-        let dump = format!("--\n-- PostgreSQL database dump\n{blocks}");
-        format!("table import staff {}", write(&node, "dump", dump))
-    };
-    node.fails(&import(&["old.staff"]), 2, "pass one of [old.staff] to --from-table");
-    node.fails(&import(&[]), 2, "without --inserts");
-    let similar = import(&["public.Staff", "public.staff"]) + " --dry-run";
-    node.fails(&similar, 2, "line 6: the dump also has public.staff (id)");
-    let line = import(&["old.staff", "public.staff", "public.people"]);
-    node.fails(&format!("{line} --null NA"), 2, "omit --null");
-    node.warns(&line, "reading the rows of public.staff");
-    node.warns(&format!("{line} --from-table people"), "reading the rows of public.people");
-    assert_eq!(node.does("table export staff --csv"), "id,$version\n1,1\n2,1");
-    node.fails(&format!("table import staff {}", write(&node, "dump", "PGDMP")), 2, "pg_restore");
-    node.fails(&format!("table import staff {}", write(&node, "a.csv", "id\nNA")), 2, "see --null");
-}
-
-#[test]
 fn process_import_reads_what_sqlite3_writes() {
     require(Command::new("sqlite3").arg("-version").output().is_ok(), "sqlite3");
     let select = r#"select 1 ID, 'Ada, "A"' FullName, true Active, quote(x'00ff') Photo,
@@ -150,6 +127,8 @@ fn process_import_maps_generates_and_checks_without_writing() {
     node.does(&format!("{line} --force-null text --upsert"));
     node.fails(&format!(r"{line} --delimiter tab --null \N"), 2, "use --copy-text");
     assert_eq!(node.does("table export notes --csv"), "id,text,$version\n1,,1");
+
+    node.fails(&format!("table import notes {}", write(&node, "a.csv", "id\nNA")), 2, "see --null");
 
     create(&node, "hashed", "id uuid; n u8", &["id"], json!([]));
     let line =

@@ -12,6 +12,7 @@ mod compile_bombs;
 mod conformance;
 mod deployments;
 mod documents;
+mod dumps;
 mod examples;
 mod fidelity;
 mod follow;

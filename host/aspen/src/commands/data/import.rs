@@ -1,15 +1,15 @@
-//! `aspen data import`: loads the output of `aspen data export`.
+//! `aspen data import`: loads the output of `aspen data export`, or of `pg_dump` (`dump.rs`).
 //!
 //! Guarantees that lines are applied in order and that all lines before a malformed one are
 //! written. Each batch is one transaction per shard, which is accepted or rejected as a whole. Out
 //! of scope: atomic import into a live cluster; `--data` creates a new cluster atomically.
 
+mod dump;
 mod filter;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};
 
 use aspen_client::{
@@ -17,7 +17,7 @@ use aspen_client::{
     is_consumer_key,
 };
 use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, TXN_BYTES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX};
-use aspen_import::INCOMPLETE_EXPORT;
+use aspen_import::{INCOMPLETE_EXPORT, Input};
 use aspen_node::ShardedRaftNode;
 use clap::Args;
 use futures::future::join_all;
@@ -25,6 +25,7 @@ use serde_json::{Value as Json, json};
 
 use self::filter::Filter;
 use crate::commands::common::full_disk::unless_disk_fails;
+use crate::commands::common::rows::{has_csv_name, open};
 use crate::commands::common::serving::keep_files_private;
 use crate::commands::keys::Force;
 use crate::failure::Failure;
@@ -36,7 +37,12 @@ const IMPORT_HELP: &str = "\
 Each line has a `key` and a `value`, given as a string or as {\"hex\": \"00ff\"}. Other fields are
 ignored. To preserve versions, revisions and leases, use `aspen backup` instead.
 
+From the plain output of pg_dump, the rows of all tables are imported. Create the tables first, with
+`aspen new --from-dump`. If any row is rejected or missing, the exit code is 2.
+
 Examples:
+  # Import a PostgreSQL database
+  aspen data import shop.sql
   # Export a snapshot and import it into a running cluster
   aspen data export > keys.json
   aspen data import keys.json
@@ -51,12 +57,21 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = IMPORT_HELP)]
 pub struct Import {
-    /// A JSON lines file, or CSV if the name ends in .csv; `-` reads JSON lines from standard
-    /// input.
+    /// JSON lines, the output of pg_dump, or CSV if the name ends in .csv. It may be compressed
+    /// with gzip; `-` reads standard input.
     pub file: PathBuf,
     /// Skip keys that already exist. Use this to resume an interrupted import.
     #[arg(long)]
     pub if_absent: bool,
+    /// For a dump: update rows that have the same primary key. Use this to resume an import.
+    #[arg(long)]
+    pub upsert: bool,
+    /// For a dump: report the lines that would be rejected, but write nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// For a dump: skip this table and its partitions; may be repeated.
+    #[arg(long, value_name = "SCHEMA.NAME")]
+    pub exclude_table: Vec<String>,
     #[command(flatten)]
     pub force: Force,
     /// Create a new cluster with its first node in this directory. The node cannot start unless the
@@ -66,7 +81,7 @@ pub struct Import {
     /// Number of shards in the new cluster (1 to 256) [default: 1]
     #[arg(long, requires = "data")]
     pub shards: Option<u16>,
-    /// Print the number of keys written and skipped as JSON.
+    /// Print the totals as JSON.
     #[arg(long)]
     pub json: bool,
 }
@@ -92,8 +107,12 @@ const BATCH_BYTES: usize = (TXN_BYTES_MAX - VALUE_BYTES_MAX) / 4;
 
 /// Writes every line. A malformed line stops the import and is reported.
 pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
+    let input = open_input(&options.file)?;
+    if input.is_dump {
+        return dump::run(client, input.content, options).await;
+    }
     let notes = Notes::default();
-    let done = import(client, entries(&options.file, &notes)?, options).await?;
+    let done = import(client, entries(input, options, &notes)?, options).await?;
     report(options, done, &notes)
 }
 
@@ -101,7 +120,13 @@ pub async fn run(client: &Client, options: &Import) -> Result<(), Failure> {
 pub async fn bootstrap(data: &Path, options: &Import) -> Result<(), Failure> {
     keep_files_private();
     let notes = Notes::default();
-    let entries = entries(&options.file, &notes)?;
+    let input = open_input(&options.file)?;
+    if input.is_dump {
+        return Err(Failure::usage(
+            "a dump needs a running cluster that has its tables; omit --data",
+        ));
+    }
+    let entries = entries(input, options, &notes)?;
     let fill = async |node: &ShardedRaftNode| {
         let work = async {
             let client = node.client().await?;
@@ -204,29 +229,28 @@ fn read_batch(
     Ok(true)
 }
 
-fn entries<'a>(
-    file: &Path,
-    notes: &'a Notes,
-) -> Result<Box<dyn Iterator<Item = ParsedLine> + 'a>, Failure> {
-    let read = open(file)?;
-    Ok(match file.extension() {
-        Some(ending) if ending.eq_ignore_ascii_case("csv") => Box::new(table(read, notes)?),
-        _ => Box::new((1u64..).zip(read.lines()).map(move |(number, line)| {
-            let entry =
-                line.map_err(|error| error.to_string()).and_then(|line| parse(&line, notes));
-            entry.map_err(|reason| format!("line {number}: {reason}"))
-        })),
-    })
+fn open_input(file: &Path) -> Result<Input, Failure> {
+    let input = Input::open(open(file)?, has_csv_name(file));
+    input.map_err(|reason| Failure::usage(format!("{}: {reason}", file.display())))
 }
 
-/// Opens a file, or standard input for `-`.
-pub fn open(file: &Path) -> Result<BufReader<Box<dyn Read + Send>>, Failure> {
-    if file == Path::new("-") {
-        return Ok(BufReader::new(Box::new(std::io::stdin())));
+fn entries<'a>(
+    Input { content, .. }: Input,
+    options: &Import,
+    notes: &'a Notes,
+) -> Result<Box<dyn Iterator<Item = ParsedLine> + 'a>, Failure> {
+    if options.upsert || options.dry_run || !options.exclude_table.is_empty() {
+        return Err(Failure::usage(
+            "--upsert, --dry-run and --exclude-table need the output of pg_dump",
+        ));
     }
-    let opened = File::open(file)
-        .map_err(|error| Failure::not_found(format!("cannot open {}: {error}", file.display())))?;
-    Ok(BufReader::new(Box::new(opened)))
+    if has_csv_name(&options.file) {
+        return Ok(Box::new(table(content, notes)?));
+    }
+    Ok(Box::new((1u64..).zip(content.lines()).map(move |(number, line)| {
+        let entry = line.map_err(|error| error.to_string()).and_then(|line| parse(&line, notes));
+        entry.map_err(|reason| format!("line {number}: {reason}"))
+    })))
 }
 
 /// Reads a CSV table with the columns `key` and `value`.
