@@ -79,10 +79,10 @@ mod tests {
     #[test]
     fn any_names_become_distinct_identifiers() {
         let long = "a".repeat(63);
-        let names = ["Unit Price", "unit_price", "CustomerID", "2nd", "名前", "住所", "self"];
+        let names = ["Unit Price", "unit_price", "CustomerID", "3d", "名前", "住所", "self"];
         let names = Vec::from_iter(names.into_iter().chain([&*long, &*long]).map(String::from));
         let found = identifiers(&names);
-        let expected = ["unit_price_2", "unit_price", "customer_id", "x2nd", "x", "x_2", "self_"];
+        let expected = ["unit_price_2", "unit_price", "customer_id", "x3d", "x", "x_2", "self_"];
         assert_eq!(found[..7], expected);
         assert_eq!(BTreeSet::from_iter(&found).len(), names.len());
         assert!(found.iter().all(|name| check_name(name).is_ok()), "{found:?}");
