@@ -28,10 +28,10 @@ test-system: export NEXTEST_TEST_THREADS ?= $(shell expr $(CORES) + 2)
 timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s) - start)) $(1)" >> "$${STEPS:-/dev/null}"
 
 .NOTPARALLEL:
-.PHONY: help demo test sim test-system setup test-all engine golden check format spelling dependencies \
+.PHONY: help demo sql test sim test-system setup test-all engine golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
   bench-forum bench-pools bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
-  bench-analytics bench-languages test-arm system-build system-tools guest-toolchain
+  bench-analytics bench-sql bench-languages test-arm system-build system-tools guest-toolchain
 
 help:
 	@sed -n 's/^## \{0,1\}//p' Makefile
@@ -41,6 +41,10 @@ help:
 demo: guest-toolchain
 	@$(call timed,demo: build,$(CARGO) build $(FLAGS) --profile $(PROFILE) --bin aspen --bin aspen-demo)
 	@$(call timed,demo: run,$(BUILT)/aspen-demo)
+
+##   sql          build `aspen` and `aspen-sql`, which it needs for SQL, Arrow and Parquet
+sql:
+	$(CARGO) build $(FLAGS) --profile $(PROFILE) --workspace --bin aspen --bin aspen-sql
 
 ##   test         run the unit, model, golden and cluster tests, with 1/12 of the fuzz cases
 test: guest-toolchain
@@ -140,12 +144,12 @@ bench: guest-toolchain
 
 ##   bench-languages  measure calls in Rust, TypeScript and Python; BASE=REVISION compares
 bench-languages: guest-toolchain
-	cargo build --release --locked --workspace --bin aspen --lib
+	cargo build --release --locked --workspace --exclude aspen-sql --bin aspen --lib
 	python3 benches/suite languages $(if $(BASE),--base $(BASE)) $(ARGS)
 
 ##   bench-forum  compare the reads of examples/forum with PostgreSQL
 bench-forum: guest-toolchain
-	cargo build --release --locked --workspace --bin aspen --lib
+	cargo build --release --locked --workspace --exclude aspen-sql --bin aspen --lib
 	python3 benches/suite forum $(ARGS)
 
 ##   bench-pools  compare with PostgreSQL at equal connections; BASE=REVISION compares too
@@ -160,9 +164,13 @@ bench-pools: guest-toolchain
 ##   bench-growth measure the default shard count and a reshard, and write docs/growth.md
 ##   bench-scaling  grow a cluster from 1 to 4 nodes, and write docs/scalability.md
 ##   bench-analytics  measure imports and data frames, and write docs/analytics.md
-bench-analytics: LIBRARIES = --lib
-bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling bench-analytics: guest-toolchain
-	cargo build --release --locked --workspace --bin aspen --bin aspen-load $(LIBRARIES)
+##   bench-sql    compare `aspen sql` with PostgreSQL on TPC-H, and write docs/tpch.md
+# The benchmarks that run TPC-C check its consistency conditions with SQL.
+bench-tpcc bench-soak bench-growth bench-scaling bench-sql: EXTRA = --bin aspen-sql
+bench-analytics: EXTRA = --bin aspen-sql --lib
+bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling bench-analytics \
+  bench-sql: guest-toolchain
+	cargo build --release --locked --workspace --bin aspen --bin aspen-load $(EXTRA)
 	python3 benches/suite $(@:bench-%=%) --aspen target/release/aspen \
 		--load target/release/aspen-load --build "commit $$(release/commit), release profile" $(ARGS)
 
@@ -174,9 +182,9 @@ bench-peers bench-scale: guest-toolchain
 	release/build --bin aspen --bin aspen-load
 	python3 benches/suite $(@:bench-%=%) $(ARGS)
 
-##   dist         build target/dist/aspen
+##   dist         build target/dist/aspen and target/dist/aspen-sql
 dist: guest-toolchain
-	release/build --bin aspen
+	release/build --bin aspen --bin aspen-sql
 
 ##   release      build this platform's release files in target/artifacts, and test each one
 release: guest-toolchain
@@ -185,7 +193,7 @@ release: guest-toolchain
 	@python3 -c 'import ensurepip, tomllib' && npm --version >/dev/null \
 	&& { test "$$(uname -s)" != Linux || dpkg-deb --version >/dev/null; } \
 	|| { echo "a release needs Python 3.11 with venv, Node.js with npm and, on Linux, dpkg-deb"; exit 1; }
-	@$(call timed,release: build,release/build --bin aspen --lib)
+	@$(call timed,release: build,release/build --bin aspen --bin aspen-sql --lib)
 	@$(call timed,release: assemble,rm -rf target/artifacts && release/assemble.py target/dist target/artifacts)
 	@$(call timed,release: verify,release/verify.py target/artifacts)
 
@@ -196,7 +204,7 @@ package: dist
 ##   image        build the container image `aspen`; ENGINE is podman, buildah or docker
 ENGINE ?= podman
 image: dist
-	install -D target/dist/aspen target/image/aspen
+	install -D -t target/image target/dist/aspen target/dist/aspen-sql
 	$(ENGINE) build --tag aspen --file host/aspen/package/Containerfile target/image
 
 ##   sim-release  run or resume this commit's sweep of 10,000 seeds, and write its page; takes hours
@@ -208,7 +216,7 @@ sim-release: guest-toolchain
 ## Other:
 ##   clients      build the Python wheels and npm tarballs in target/clients; PROFILE=dist optimizes
 clients: $(if $(filter dist,$(PROFILE)),guest-toolchain)
-	$(BUILD) --lib
+	$(BUILD) $(if $(filter dist,$(PROFILE)),,--exclude aspen-sql) --lib
 	python3 host/bindings/package.py $(BUILT) target/clients
 
 ##   book         build searchable documentation in target/book/html; requires mdBook 0.5.2

@@ -53,7 +53,10 @@
             // {
               pname = "aspen";
               buildType = "dist";
-              cargoBuildFlags = [ "--package=aspen" ];
+              cargoBuildFlags = [
+                "--package=aspen"
+                "--package=aspen-sql"
+              ];
               nativeBuildInputs = [ pkgs.installShellFiles ];
               postInstall = ''
                 $out/bin/aspen debug manual $out/share/man/man1
@@ -95,6 +98,7 @@
                 until aspen status > /dev/null 2>&1; do kill -0 $!; sleep 1; done
                 aspen put greeting hello
                 test "$(aspen get greeting)" = hello
+                aspen sql --csv "select value from _keys" | grep -x hello
                 aspen upload ${./host/functions/tests/golden/bank.wasm} --name bank
                 kill $! && wait
                 mkdir $out

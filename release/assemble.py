@@ -25,7 +25,7 @@ ROOT = Path(__file__).resolve().parent.parent
 CLIENT_BYTES_MAX = 15_400_000
 
 # The crates that are distributed as machine code.
-BINARY_CRATES = ["aspen", "aspen-python", "aspen-javascript", "aspen-embedded"]
+BINARY_CRATES = ["aspen", "aspen-sql", "aspen-python", "aspen-javascript", "aspen-embedded"]
 
 COMPLETIONS = {
     "bash": "bash-completion/completions/aspen",
@@ -45,8 +45,10 @@ def main() -> None:
     )
     options = parser.parse_args()
     binaries, output, trial = options.binaries.resolve(), options.output.resolve(), options.trial
-    if not (binaries / "aspen").is_file():
-        sys.exit(f"{binaries} has no `aspen`; run `cargo build --workspace --bin aspen --lib`")
+    for name in ["aspen", "aspen-sql"]:
+        if not (binaries / name).is_file():
+            build = "cargo build --workspace --bin aspen --bin aspen-sql --lib"
+            sys.exit(f"{binaries} has no `{name}`; run `{build}`")
     os.umask(0o022)
     output.mkdir(parents=True, exist_ok=True)
     if any(output.iterdir()):
@@ -104,6 +106,8 @@ def install(binary: Path, notices: Path, parent: Path) -> Path:
     (prefix / "bin").mkdir(parents=True)
     # Symbols remain, for backtraces and profiles.
     run("strip", "-S", "-o", prefix / "bin/aspen", binary)
+    # A node does not run this binary, and its symbols are large.
+    run("strip", "-o", prefix / "bin/aspen-sql", binary.with_name("aspen-sql"))
     run(binary, "debug", "manual", prefix / "share/man/man1")
     for shell, name in COMPLETIONS.items():
         file = prefix / "share" / name

@@ -72,12 +72,24 @@ class Release(unittest.TestCase):
     def test_getting_started_runs_as_printed(self) -> None:
         self.shell(checked(blocks("docs/getting-started.md", "sh")))
 
+    def test_sql_runs_through_a_link_to_the_binary(self) -> None:
+        query = "select value, 0.1 + 0.2 from _keys where key = 'greeting'"
+        self.shell(
+            install("The binary"),
+            CLUSTER,
+            "aspen put greeting hello",
+            'ln -s "$(command -v aspen)" link',
+            f'test "$(./link sql --csv "{query}" | tail -n 1)" = hello,0.3',
+        )
+
     @unittest.skipUnless(platform.system() == "Linux", "the package is built only on Linux")
-    def test_debian_package_has_the_same_binary_as_the_tarball(self) -> None:
+    def test_debian_package_has_the_same_binaries_as_the_tarball(self) -> None:
         self.shell(
             install("The binary"),
             'dpkg-deb --extract "$RELEASE"/aspen_*_"$(dpkg --print-architecture)".deb root',
             'cmp root/usr/bin/aspen "$(command -v aspen)"',
+            'cmp root/usr/bin/aspen-sql "$(command -v aspen-sql)"',
+            "grep -q '^datafusion ' root/usr/share/doc/aspen/THIRD-PARTY-NOTICES",
             "grep -q '^wasmtime ' root/usr/share/doc/aspen/THIRD-PARTY-NOTICES",
             'PATH="$PWD/root/usr/bin:$PATH"',
             CLUSTER,
@@ -164,7 +176,7 @@ class Release(unittest.TestCase):
         if has_rust:
             pinned = tomllib.loads((ROOT / "rust-toolchain.toml").read_text())["toolchain"]
             found |= {"CARGO_PROFILE_DEV_DEBUG": "false", "RUSTUP_TOOLCHAIN": pinned["channel"]}
-        hidden = {"aspen"} if has_rust else {"aspen", "cargo", "rustc", "rustup"}
+        hidden = {"aspen", "aspen-sql"} | (set() if has_rust else {"cargo", "rustc", "rustup"})
         found["PATH"] = os.pathsep.join(self.without(hidden, it) for it in os.get_exec_path())
         self.assertEqual([name for name in hidden if shutil.which(name, path=found["PATH"])], [])
         return found

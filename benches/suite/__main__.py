@@ -23,6 +23,7 @@ import revisions
 import scale
 import scaling
 import soak
+import sql
 import storage
 import tpcc
 import train
@@ -32,6 +33,7 @@ from system import ROOT, Failure, describe, log
 BENCHMARKS = {
     "peers": peers, "scale": scale, "soak": soak, "storage": storage, "tpcc": tpcc,
     "transfers": transfers, "growth": growth, "scaling": scaling, "analytics": analytics,
+    "sql": sql,
 }
 
 
@@ -175,6 +177,13 @@ def parse():
         ("--percent", positive(int), 100, "share of the specified customers and items"),
     ).add_argument(
         "parts", nargs="*", metavar="PART", help=f"{', '.join(analytics.PARTS)}; all by default")
+    command(
+        "sql", "compare the CPU time of TPC-H's queries in `aspen sql` with PostgreSQL's",
+        ("--aspen", path, ROOT / "target/dist/aspen", "the server, beside aspen-sql"),
+        ("--load", path, None, "unused"),
+        *common[2:], comparison[0], rounds[0],
+        ("--scale", positive(float), 0.1, "TPC-H's scale factor"),
+    )
     command(
         "storage", "measure one node on a slow disk, its restarts and its memory",
         *common, rounds[1],

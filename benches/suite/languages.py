@@ -150,6 +150,6 @@ def compare(options, directory):
 
 def build(tree):
     log(f"building {tree}")
-    targets = ("--workspace", "--bin", "aspen", "--lib")
+    targets = ("--workspace", "--exclude", "aspen-sql", "--bin", "aspen", "--lib")
     run("cargo", "build", "--release", "--target-dir", "target", *targets, cwd=tree, stderr=None)
     return tree / "target/release/aspen"

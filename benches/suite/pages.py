@@ -43,6 +43,8 @@ def generate(output):
         yield f"docs/{GROWTH_CHART}", growth_chart(scaled)
     analyzed = saved("analytics")
     yield section("docs/analytics.md", analytics(analyzed) if analyzed else unpublished)
+    queried = saved("sql")
+    yield section("docs/tpch.md", tpch(queried) if queried else unpublished)
     yield section("docs/tpcc.md", orders(tpcc) if tpcc else [])
     yield section("docs/transfers.md", transfers(bank) if bank else [])
 
@@ -91,6 +93,35 @@ def analytics(results):
             "The twelve conditions of TPC-C held {checks} times during {commits:,} "
             "transactions.".format(**checked))
     return [*blocks, table(("median", "Aspen", "baseline", "ratio"), rows)]
+
+
+def tpch(results):
+    aspen, postgres = results["stores"]
+    yield provenance(results)
+    yield (
+        f"At scale {results['scale']:g} ({aspen['rows']:,} rows), Aspen {aspen['version']} and "
+        f"PostgreSQL {postgres['version']} returned the same rows for all {len(aspen['queries'])} "
+        f"queries. Times are in milliseconds, and are the medians of {results['rounds']} rounds; "
+        f"shards: {results['shards']}. See the raw [results](../benches/results/sql.json).")
+    yield tpch_table(results)
+
+
+def tpch_table(results):
+    def row(label, names):
+        cells = [label]
+        for field in ("cpu_ms", "elapsed_ms"):
+            aspen, postgres = (
+                sum(median(run[field] for run in store["queries"][name]) for name in names)
+                for store in results["stores"])
+            cells += [f"{aspen:,.0f}", f"{postgres:,.0f}", f"{aspen / postgres:.2f}"]
+        return cells
+
+    names = list(results["stores"][0]["queries"])
+    head = (
+        "query", "Aspen, CPU", "PostgreSQL, CPU", "ratio", "Aspen, elapsed", "PostgreSQL, elapsed",
+        "ratio")
+    total = [f"**{cell}**" for cell in row("total", names)]
+    return table(head, [*(row(name, [name]) for name in names), total])
 
 
 def orders(results):

@@ -161,7 +161,8 @@ def proc_field(file, name):
 
 def describe(options):
     """Returns what a reader needs to judge a run."""
-    binaries = (options.aspen, options.load)
+    client = options.aspen.with_name("aspen-sql") if options.command == "sql" else options.load
+    binaries = (options.aspen, client)
     if not options.build and any(it.parent != ROOT / "target/dist" for it in binaries):
         raise Failure('describe these binaries, for example --build "commit 1a2b3c4, dist profile"')
     for binary in binaries:

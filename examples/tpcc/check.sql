@@ -1,6 +1,5 @@
 -- The consistency conditions of TPC-C (clause 3.3.2), for `aspen sql` and PostgreSQL. Each
--- statement returns a row for each place in which its condition fails. Amounts are compared through
--- sum(), which is exact in both.
+-- statement returns a row for each place in which its condition fails.
 
 select 1 as condition, id from warehouse w
 where ytd <> (select sum(ytd) from district where warehouse = w.id);

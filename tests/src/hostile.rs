@@ -370,6 +370,7 @@ impl Hostile {
                 range,
                 reverse: keys_only,
                 keys_only,
+                fields: (!keys_only).then_some(u64::from(limit)),
                 limit,
                 bytes,
                 reads,

@@ -1,11 +1,10 @@
-//! Compares the table's rows and the results of index and SQL queries with the file.
+//! Compares the table's rows and the results of index queries with the file.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use aspen_client::tables::{CheckReport, FieldValue, Query, Row};
 use aspen_client::{Client, ReadAt, Val};
-use aspen_testbed::Cluster;
 
 use crate::failure::Failure;
 use crate::purchases::Purchase;
@@ -47,23 +46,6 @@ pub async fn check(client: &Client, purchases: &[Purchase]) -> Result<(), Failur
         return Err(format!("{summary}; the first is {:?}", problems.first()).into());
     }
     println!("check     {summary}");
-    Ok(())
-}
-
-/// Runs `aspen sql`, and compares its output with the file.
-pub fn check_sql(cluster: &Cluster, purchases: &[Purchase]) -> Result<(), Failure> {
-    let statement =
-        "select customer, sum(cents) from purchase group by 1 order by 2 desc, 1 limit 5";
-    let output = cluster.run(&["sql", "--csv", statement])?;
-    println!("\n$ aspen sql --csv '{statement}'\n{}\n", output.trim_end());
-    let mut customers = group(purchases, |it| &it.customer);
-    customers.sort_by_cached_key(|(_, purchases)| Reverse(totals(purchases).1));
-    let lines = customers.iter().take(5).map(|(name, all)| format!("{name},{}", totals(all).1));
-    let expected = Vec::from_iter(lines);
-    if !output.lines().skip(1).eq(expected.iter().map(String::as_str)) {
-        return Err(format!("the file gives {expected:?}").into());
-    }
-    println!("sql       the result matches the file");
     Ok(())
 }
 

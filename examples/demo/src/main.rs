@@ -2,8 +2,8 @@
 //!
 //! Starts three local `aspen node` processes and loads 69,659 real purchases into a table through
 //! calls to `examples/sales`. Some customers also compete for one item of `examples/stock`.
-//! Meanwhile, the demo reshards, kills the leader and adds an index. Finally, it compares the rows,
-//! index queries and a SQL query with the file, and fails if they differ by even a cent.
+//! Meanwhile, the demo reshards, kills the leader and adds an index. Finally, it compares the rows
+//! and index queries with the file, and fails if they differ by even a cent.
 
 mod check;
 mod failure;
@@ -72,7 +72,6 @@ async fn run(options: Options) -> Result<(), Failure> {
     client.functions().upload("stock", stock).await?;
 
     let report = replay::replay(&client, &mut cluster, &purchases, reports, in_flight).await?;
-    check::check_sql(&cluster, &purchases)?;
     check::check(&client, &purchases).await?;
     cluster.wait_for_equal_replicas()?;
     println!("replicas  3 of 3 have the same digest");

@@ -106,10 +106,37 @@ impl Type {
     }
 
     /// Takes one value off `input`: a stored one, or any that [`Self::conform`] accepts.
-    pub(crate) fn take(&self, input: &mut &[u8]) -> Result<Value, TableError> {
+    ///
+    /// # Errors
+    /// `Invalid` for any other value.
+    pub fn take(&self, input: &mut &[u8]) -> Result<Value, TableError> {
         let mut value = Value::take(input)?;
         self.name_fields(&mut value);
         self.conform(&mut value).map(|()| value)
+    }
+
+    /// Replaces each `f32` in a value with the shortest number that rounds to it, for display.
+    pub fn shorten_floats(&self, value: &mut Value) {
+        match (self.required(), value) {
+            (Self::F32, Value::Float(number)) => {
+                // Rounding twice may, very rarely, give a neighbor.
+                let shortest: f64 = (*number as f32).to_string().parse().unwrap_or(*number);
+                if shortest as f32 == *number as f32 {
+                    *number = shortest;
+                }
+            }
+            (ty, Value::List(items)) => {
+                for (ty, item) in ty.elements(items.len()).into_iter().flatten().zip(items) {
+                    ty.shorten_floats(item);
+                }
+            }
+            (ty, Value::Map(entries)) => {
+                for (name, value) in entries {
+                    ty.member(name).inspect(|ty| ty.shorten_floats(value));
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Appends a value that conforms to this type.

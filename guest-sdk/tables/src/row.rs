@@ -378,6 +378,88 @@ pub fn entries(
     Ok(values.ok_or_else(|| corrupt(table))?.into_entries(fields))
 }
 
+/// Appends a shorter copy of a stored row, which only [`read_fields`] can read. Bit `n` of
+/// `selected` stands for the field at position `n`. The other fields become null, or are omitted at
+/// the end. Returns `None` if `stored` is not a row.
+pub fn select_fields(mut stored: &[u8], selected: u64, out: &mut Vec<u8>) -> Option<()> {
+    let epoch @ Token::Unsigned(_) = Token::read(&mut stored).ok()? else { return None };
+    let Token::Array(length) = Token::read(&mut stored).ok()? else { return None };
+    let length = length.min(selected_length(selected));
+    epoch.write(out);
+    Token::Array(length).write(out);
+    for at in 0..length {
+        let value = take_any(&mut stored)?;
+        if selected >> at & 1 == 1 {
+            out.extend_from_slice(value);
+        } else {
+            Token::Null.write(out);
+        }
+    }
+    Some(())
+}
+
+/// Passes the position and the stored encoding of each selected field to `visit`, in order.
+/// `stored` is a whole row, or the result of [`select_fields`].
+///
+/// # Errors
+/// `Corrupt` if these fields do not match the descriptor, or the row has another version.
+pub fn read_fields(
+    table: &Descriptor,
+    mut stored: &[u8],
+    selected: u64,
+    mut visit: impl FnMut(usize, &[u8]),
+) -> Result<(), TableError> {
+    let epoch = Token::read(&mut stored).ok().and_then(Token::to_integer);
+    let epochs = i128::from(table.since)..=i128::from(table.epoch);
+    let length = match (epoch, Token::read(&mut stored)) {
+        (Some(epoch), Ok(Token::Array(length))) if epochs.contains(&epoch) => length,
+        _ => return Err(corrupt(table)),
+    };
+    for (at, field) in table.fields.iter().enumerate().take(selected_length(selected)) {
+        let is_selected = selected >> at & 1 == 1;
+        if at < length && is_selected {
+            let start = stored;
+            field.ty.skip(&mut stored).ok_or_else(|| corrupt(table))?;
+            visit(at, &start[..start.len() - stored.len()]);
+        } else if at < length {
+            take_any(&mut stored).ok_or_else(|| corrupt(table))?;
+        } else if is_selected {
+            // The field has been added since the row was written.
+            let mut default = vec![];
+            field.ty.write(&field.default_value().ok_or_else(|| corrupt(table))?, &mut default);
+            visit(at, &default);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the number of fields up to the last selected one.
+fn selected_length(selected: u64) -> usize {
+    (u64::BITS - selected.leading_zeros()) as usize
+}
+
+/// Takes a value of any type off `input`.
+#[inline]
+fn take_any<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    // Most values are nulls, small integers and short strings.
+    match *input.first()? {
+        0..24 | 0xf6 => return input.split_off(..1),
+        head @ 0x60..0x78 => return input.split_off(..1 + usize::from(head & 31)),
+        _ => {}
+    }
+    let start = *input;
+    let mut remaining = 1_usize;
+    while remaining > 0 {
+        let nested = match Token::read(input).ok()? {
+            Token::Array(length) => length,
+            Token::Map(length) => length.checked_mul(2)?,
+            _ => 0,
+        };
+        remaining = (remaining - 1).checked_add(nested)?;
+    }
+    Some(&start[..start.len() - input.len()])
+}
+
 /// Returns the epoch of a stored row without decoding its fields.
 pub fn epoch_of(mut bytes: &[u8]) -> Option<u64> {
     Token::read(&mut bytes).ok()?.to_integer()?.try_into().ok()
@@ -399,6 +481,23 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn selection_keeps_only_its_fields_and_rejects_other_values() {
+        let nested = Value::Map(vec![("a".into(), Value::List(vec![1.into(), "x".into()]))]);
+        let stored = |fields| [Value::Integer(3).encode(), Value::List(fields).encode()].concat();
+        let row = stored(vec![nested.clone(), "name".into(), nested.clone(), 300.into()]);
+        let select = |row: &[u8], selected| {
+            let mut out = vec![];
+            select_fields(row, selected, &mut out).map(|()| out)
+        };
+        assert_eq!(select(&row, 0b100), Some(stored(vec![Value::Null, Value::Null, nested])));
+        assert_eq!(select(&row, 0), Some(stored(vec![])));
+        assert_eq!(select(&row, u64::MAX).as_ref(), Some(&row));
+        for length in 0..row.len() {
+            assert_eq!(select(&row[..length], u64::MAX), None);
+        }
+    }
 
     #[test]
     fn nested_values_and_defaults_count_as_work() {

@@ -9,9 +9,11 @@ use aspen_tables::TableError;
 use aspen_tables::TableErrorKind::Invalid;
 use aspen_tables::descriptor::Descriptor;
 use aspen_tables::row::Row;
-use aspen_tables::schema::field;
+use aspen_tables::schema::Field;
+use aspen_tables::types::Type;
 
-use crate::column::column;
+use crate::column::{Column, column, enum_column};
+use crate::survey::Survey;
 
 /// The size of the stored rows at which a batch is full. It is far below the 2 GiB that Arrow's
 /// offsets can address.
@@ -22,45 +24,36 @@ const BATCH_BYTES: usize = 1 << 20;
 pub struct Batcher {
     table: Arc<Descriptor>,
     schema: SchemaRef,
-    /// The positions of the selected fields.
-    positions: Vec<usize>,
+    /// The position of each selected field, and its scale from the survey.
+    selected: Vec<(usize, u8)>,
     /// For each selected field, the stored values of the batch and where each one starts.
     columns: Vec<(Vec<u8>, Vec<usize>)>,
     bytes: usize,
 }
 
 impl Batcher {
-    /// Selects some fields, or all if `names` is empty.
+    /// Prepares to convert the fields of a survey that has seen all rows.
     ///
     /// # Errors
-    /// `Invalid` if a field is unknown or repeated.
-    pub fn new(table: Arc<Descriptor>, names: &[String]) -> Result<Batcher, TableError> {
-        let mut positions = vec![];
-        for name in names {
-            let unknown = |error| {
-                let known = Vec::from_iter(table.fields.iter().map(|it| &*it.name));
-                Invalid.error(format!("{error}; the fields are {}", known.join(", ")))
-            };
-            let found = field(&table.fields, name).map_err(unknown)?.position_in(&table.fields);
-            let new = found.filter(|at| !positions.contains(at));
-            positions.push(new.ok_or_else(|| Invalid.error(format!("duplicate field {name}")))?);
+    /// `Invalid` if the decimals of a field have too many digits.
+    pub fn new(survey: &Survey) -> Result<Batcher, TableError> {
+        let table = survey.table.clone();
+        let mut selected = vec![];
+        let mut fields = vec![];
+        for at in survey.positions.iter().copied() {
+            let field = &table.fields[at];
+            let scale = survey.scale(at)?;
+            let (described, _) = convert(field, scale, &[])?;
+            fields.push(described.with_nullable(*field.ty.required() != field.ty));
+            selected.push((at, scale));
         }
-        if names.is_empty() {
-            positions.extend(0..table.fields.len());
-        }
-        let describe = |at: &usize| {
-            let field = &table.fields[*at];
-            let (described, _) = column(&field.name, &field.ty, &[])?;
-            Ok(described.with_nullable(*field.ty.required() != field.ty))
-        };
-        let fields = positions.iter().map(describe).collect::<Result<Vec<_>, _>>();
         let metadata = HashMap::from([
             ("aspen.table".to_string(), table.name.clone()),
             ("aspen.version".to_string(), table.version.to_string()),
         ]);
-        let schema = Arc::new(Schema::new_with_metadata(fields.map_err(failed)?, metadata));
-        let columns = vec![Default::default(); positions.len()];
-        Ok(Batcher { table, schema, positions, columns, bytes: 0 })
+        let schema = Arc::new(Schema::new_with_metadata(fields, metadata));
+        let columns = vec![Default::default(); selected.len()];
+        Ok(Batcher { table, schema, selected, columns, bytes: 0 })
     }
 
     /// Returns the schema of the batches.
@@ -74,7 +67,7 @@ impl Batcher {
     /// `Corrupt` if the row does not match the table.
     pub fn push(&mut self, stored: &[u8]) -> Result<Option<RecordBatch>, TableError> {
         let row = Row::decode(&self.table, stored)?;
-        for (at, (bytes, starts)) in self.positions.iter().zip(&mut self.columns) {
+        for ((at, _), (bytes, starts)) in self.selected.iter().zip(&mut self.columns) {
             starts.push(bytes.len());
             bytes.extend_from_slice(row.encoded(*at));
             self.bytes += row.encoded(*at).len();
@@ -85,19 +78,27 @@ impl Batcher {
     /// Returns the rows that no batch has had yet, if there are any.
     ///
     /// # Errors
-    /// `Invalid` if Arrow rejects a value, which is a bug.
+    /// `Invalid` if a decimal does not fit, because the survey has not seen it.
     pub fn flush(&mut self) -> Result<Option<RecordBatch>, TableError> {
         if std::mem::take(&mut self.bytes) == 0 {
             return Ok(None);
         }
         let mut arrays = vec![];
-        for (at, (bytes, starts)) in self.positions.iter().zip(&mut self.columns) {
+        for ((at, scale), (bytes, starts)) in self.selected.iter().zip(&mut self.columns) {
             let values = Vec::from_iter(starts.drain(..).map(|start| &bytes[start..]));
-            arrays.push(column("", &self.table.fields[*at].ty, &values).map_err(failed)?.1);
+            arrays.push(convert(&self.table.fields[*at], *scale, &values)?.1);
             bytes.clear();
         }
         RecordBatch::try_new(self.schema(), arrays).map(Some).map_err(failed)
     }
+}
+
+fn convert(field: &Field, scale: u8, values: &[&[u8]]) -> Result<Column, TableError> {
+    let converted = match field.ty.required() {
+        Type::Enum(cases) => enum_column(&field.name, cases, values),
+        ty => column(&field.name, ty, scale, values),
+    };
+    converted.map_err(failed)
 }
 
 fn failed(error: ArrowError) -> TableError {

@@ -6,9 +6,12 @@
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `column`: the Arrow array for the values of one type
+//! - `survey`: the scale of decimals that declare none
 //! - `batch`: the schema and the batches of a table
 
 mod column;
+mod survey;
 mod batch;
 
 pub use batch::Batcher;
+pub use survey::Survey;

@@ -2,12 +2,14 @@
 # Builds a Debian package and prints its path. Usage: debian.sh BINARY DIRECTORY
 # [DPKG_DEB_OPTION...]
 #
-# The package contains the binary, man pages, shell completions and a systemd service, which starts
-# only if the data directory has been initialized. NOTICES may name a file of third-party licenses.
+# The package contains the binary, the `aspen-sql` beside it, man pages, shell completions and a
+# systemd service, which starts only if the data directory has been initialized. NOTICES may name a
+# file of third-party licenses.
 set -euo pipefail
 umask 022
 program=$1 directory=$2
 shift 2
+sql=$(dirname "$program")/aspen-sql
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
@@ -15,6 +17,8 @@ chmod 755 "$root"
 
 install -D -m 755 "$program" "$root/usr/bin/aspen"
 strip --strip-debug "$root/usr/bin/aspen"
+strip -o "$root/usr/bin/aspen-sql" "$sql"
+chmod 755 "$root/usr/bin/aspen-sql"
 install -D -m 644 "$here/../../../LICENSE" "$root/usr/share/doc/aspen/copyright"
 install -m 644 "$here"/../../../LICENSE-* ${NOTICES:+"$NOTICES"} "$root/usr/share/doc/aspen"
 "$program" debug manual "$root/usr/share/man/man1"
@@ -32,8 +36,8 @@ sed 's|/usr/local/bin|/usr/bin|' "$here/../../../docs/systemd/aspen.service" > "
 echo 'u aspen - "Aspen node" /var/lib/aspen' > "$root/usr/lib/sysusers.d/aspen.conf"
 echo 'd /var/lib/aspen 0700 aspen aspen' > "$root/usr/lib/tmpfiles.d/aspen.conf"
 
-# The minimum glibc version that the binary requires.
-libc=$(objdump -T "$program" | grep -o 'GLIBC_2[0-9.]*' | sort -Vu | tail -1)
+# The minimum glibc version that the binaries require.
+libc=$(objdump -T "$program" "$sql" | grep -o 'GLIBC_2[0-9.]*' | sort -Vu | tail -1)
 version=$("$program" --version)
 cat > "$root/DEBIAN/control" <<END
 Package: aspen

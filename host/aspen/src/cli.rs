@@ -315,12 +315,10 @@ impl Cli {
             Command::Scan(options) => self.read(keys::scan, options).await,
             Command::Txn(options) => self.write(txn::run, options).await,
             Command::Lease(options) => self.write(leases::run, options).await,
+            Command::Table(command) if command.is_columnar() => Err(sql::switch_binary()),
             Command::Table(command) if command.writes() => self.write(table::run, command).await,
             Command::Table(command) => self.read(table::run, command).await,
-            Command::Sql(options) if options.is_interactive() => {
-                self.connected(async |client| sql::run(client, options).await).await
-            }
-            Command::Sql(options) => self.read(sql::run, options).await,
+            Command::Sql(_) => Err(sql::switch_binary()),
             Command::Upload(options) => self.write(components::upload, options).await,
             Command::Call(options) => self.write(calls::call, options).await,
             Command::Query(options) if options.follow => {
@@ -415,7 +413,7 @@ impl Cli {
     }
 
     /// Runs a command that does not write, so a timeout leaves no unknown outcome.
-    async fn read<T>(
+    pub async fn read<T>(
         &self,
         handler: impl AsyncFnOnce(&Client, &T) -> Result<(), Failure>,
         options: &T,
@@ -425,7 +423,7 @@ impl Cli {
     }
 
     /// Runs a command that may write.
-    async fn write<T>(
+    pub async fn write<T>(
         &self,
         handler: impl AsyncFnOnce(&Client, &T) -> Result<(), Failure>,
         options: &T,
@@ -435,7 +433,7 @@ impl Cli {
     }
 
     /// Runs a command with a client. `--timeout` limits each request, but not the command.
-    async fn connected(
+    pub async fn connected(
         &self,
         command: impl AsyncFnOnce(&Client) -> Result<(), Failure>,
     ) -> Result<(), Failure> {

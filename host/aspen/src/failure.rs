@@ -1,6 +1,6 @@
 //! Command failures, each with a message and an exit code.
 //!
-//! Guarantees an exit code for every client error. Out of scope: printing (`main.rs`).
+//! Guarantees an exit code for every client error. Out of scope: printing (`process.rs`).
 
 use std::fmt::Display;
 use std::path::Path;

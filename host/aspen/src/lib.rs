@@ -12,6 +12,7 @@
 //! - `commands`: the arguments and the handler of each subcommand
 //! - `cli`: the command line
 //! - `logging`: the log on standard error
+//! - `process`: the runtime and the exit code
 
 // The simulator has no command line.
 #![cfg(not(madsim))]
@@ -28,3 +29,4 @@ pub mod txn_text;
 pub mod commands;
 pub mod cli;
 pub mod logging;
+pub mod process;

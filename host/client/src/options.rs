@@ -109,6 +109,8 @@ pub struct ScanOptions {
     pub limit: Option<usize>,
     /// The state to read.
     pub at: ReadAt,
+    /// The fields of rows that are needed, as in [`aspen_protocol::ScanRequest::fields`].
+    pub(crate) fields: Option<u64>,
 }
 
 impl ScanOptions {

@@ -2,7 +2,9 @@
 //!
 //! Guarantees that a file of another kind gets one error that names it, instead of one per line.
 
+use std::fs::File;
 use std::io::{BufRead, BufReader, Cursor, Read};
+use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 
@@ -15,6 +17,14 @@ const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 /// The offset of the word `ustar` in a tar archive (POSIX, `pax`).
 const TAR_MAGIC_OFFSET: usize = 257;
 
+/// The magic number of Parquet, and the first byte of a page header or of the metadata.
+const PARQUET_MAGIC: &[u8] = b"PAR1\x15";
+
+/// The first bytes of Arrow's IPC formats (arrow.apache.org/docs/format/Columnar.html).
+const ARROW_FILE_MAGIC: &[u8] = b"ARROW1\0";
+const ARROW_STREAM_MAGIC: &[u8] = b"\xff\xff\xff\xff";
+
+const BY_NAME: &str = "pass the name of the uncompressed file to `aspen table import`";
 const RESTORE: &str = "convert it with `pg_restore -f -`";
 const DECOMPRESS: &str = "decompress it first; only gzip is read directly";
 const EXPORT: &str = "export its rows as CSV, and import those with `aspen table import`";
@@ -23,9 +33,9 @@ const EXPORT: &str = "export its rows as CSV, and import those with `aspen table
 const UNSUPPORTED: [(&[u8], &str, &str); 13] = [
     (b"PGDMP", "an archive of pg_dump", RESTORE),
     (b"PGCOPY\n", "the binary format of COPY", EXPORT),
-    (b"PAR1\x15", "a Parquet file", EXPORT),
-    (b"ARROW1\0", "an Arrow file", EXPORT),
-    (b"\xff\xff\xff\xff", "an Arrow stream", EXPORT),
+    (PARQUET_MAGIC, "a Parquet file", BY_NAME),
+    (ARROW_FILE_MAGIC, "an Arrow file", BY_NAME),
+    (ARROW_STREAM_MAGIC, "an Arrow stream", "import it with `aspen table import --arrow-stream`"),
     (b"SQLite format 3\0", "an SQLite database", EXPORT),
     (b"PK\x03\x04", "a ZIP archive or a spreadsheet", "unpack it, or save it as CSV"),
     (b"\x28\xb5\x2f\xfd", "compressed with Zstandard", DECOMPRESS),
@@ -39,6 +49,31 @@ const UNSUPPORTED: [(&[u8], &str, &str); 13] = [
 /// How SQL scripts start, in upper case.
 const SQL_STARTS: [&str; 9] =
     ["--", "/*", "BEGIN", "CREATE ", "DROP ", "INSERT ", "PRAGMA ", "SET ", "USE "];
+
+/// The formats that the binary `aspen-sql` reads and writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Columnar {
+    Parquet,
+    ArrowFile,
+    ArrowStream,
+}
+
+impl Columnar {
+    /// Recognizes a regular file. Reading the start of a pipe would consume it.
+    pub fn of_file(path: &Path) -> Option<Columnar> {
+        if path == Path::new("-") || !path.is_file() {
+            return None;
+        }
+        let prefix = read_prefix(&mut File::open(path).ok()?).ok()?;
+        if prefix.starts_with(PARQUET_MAGIC) {
+            Some(Self::Parquet)
+        } else if prefix.starts_with(ARROW_FILE_MAGIC) {
+            Some(Self::ArrowFile)
+        } else {
+            prefix.starts_with(ARROW_STREAM_MAGIC).then_some(Self::ArrowStream)
+        }
+    }
+}
 
 /// The uncompressed content of a file.
 pub struct Input {

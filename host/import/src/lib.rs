@@ -35,6 +35,6 @@ pub use design::{Design, ProposedTable};
 pub use dry_run::DryRun;
 pub use dump_import::{ReadRows, read_all_tables, read_table};
 pub use format::{INCOMPLETE_EXPORT, csv_cell, csv_header, csv_row, versioned, with_version};
-pub use input::Input;
+pub use input::{Columnar, Input};
 pub use mapping::{Mapping, MappingOptions};
 pub use reader::{CsvOptions, Entry, Reader};

@@ -157,7 +157,26 @@ impl<R: BufRead> Reader<R> {
         mapping: Mapping,
         csv: Option<CsvOptions>,
     ) -> Result<Self, String> {
-        let mut reader = Self::without_columns(Records::new(input), table, mapping);
+        Self::of_records(Records::new(input), table, mapping, csv)
+    }
+
+    /// Starts reading cells that have been converted from a binary format. Every line is a row.
+    pub fn of_cells(
+        input: R,
+        table: Descriptor,
+        mapping: Mapping,
+        options: CsvOptions,
+    ) -> Result<Self, String> {
+        Self::of_records(Records::of_block(input, 0), table, mapping, Some(options))
+    }
+
+    fn of_records(
+        records: Records<R>,
+        table: Descriptor,
+        mapping: Mapping,
+        csv: Option<CsvOptions>,
+    ) -> Result<Self, String> {
+        let mut reader = Self::without_columns(records, table, mapping);
         let Some(options) = csv else { return Ok(reader) };
         if options.from_table.is_some() {
             return Err("--from-table needs the plain output of pg_dump".into());

@@ -124,6 +124,9 @@ pub struct ScanRequest {
     pub reverse: bool,
     /// Omit the values.
     pub keys_only: bool,
+    /// Reduce the values that are rows to these fields. Bit `n` stands for the field at position
+    /// `n`; see `aspen_tables::row::select_fields`.
+    pub fields: Option<u64>,
     /// The maximum number of items, capped at [`aspen_core::limits::SCAN_ENTRIES_MAX`].
     pub limit: u32,
     /// The maximum total size of the page's keys and values in bytes, capped at

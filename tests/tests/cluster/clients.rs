@@ -82,6 +82,7 @@ pub fn about_keys() -> Vec<Request> {
             range: range.clone(),
             reverse: false,
             keys_only: true,
+            fields: None,
             limit: 1,
             bytes: 100,
             reads: vec![],

@@ -219,6 +219,7 @@ fn requests() -> Vec<Request> {
         range,
         reverse: true,
         keys_only: false,
+        fields: Some(0b101),
         limit: 300,
         bytes: 400,
         reads: reads(),

@@ -5,7 +5,7 @@ use std::fs;
 use crate::lint::sources::{assert_none, root};
 
 /// The `host` crates, each with the name prefixes of its forbidden dependencies.
-const ABSENT: [(&str, &[&str]); 11] = [
+const ABSENT: [(&str, &[&str]); 13] = [
     ("core", &["aspen-", "tokio", "rand", "wasmtime", "rusqlite"]),
     ("store", &["aspen-functions", "aspen-net", "aspen-node", "aspen-client", "wasmtime"]),
     ("functions", &["aspen-store", "aspen-net", "aspen-node", "aspen-client", "tokio"]),
@@ -17,6 +17,8 @@ const ABSENT: [(&str, &[&str]); 11] = [
     ("backup", &["aspen-server", "aspen-toolchain", "clap"]),
     ("import", &["aspen-store", "aspen-functions", "aspen-node"]),
     ("toolchain", &["aspen-store", "aspen-node"]),
+    ("arrow", &["aspen-store", "aspen-functions", "aspen-node", "datafusion", "parquet"]),
+    ("aspen", &["aspen-arrow", "aspen-sql", "arrow", "datafusion", "parquet"]),
 ];
 
 /// The names of a manifest's production dependencies, for all targets.

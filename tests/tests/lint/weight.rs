@@ -1,5 +1,6 @@
 //! Limits the client's dependency footprint: the crates that an application must compile to use
-//! `aspen-client`, and the crates that the Python and Node.js clients link.
+//! `aspen-client`, and the crates that the Python and Node.js clients link. Also keeps the query
+//! engine out of `aspen`.
 //!
 //! Enforces the bound in `docs/guides/rust-client.md`. Most crates come from iroh, whose relays
 //! and name services cannot be disabled. Out of scope: build scripts and tests.
@@ -40,6 +41,15 @@ fn client_dependency_count_is_within_the_documented_limit() {
         page.contains(&format!("compiles {CRATES_MAX} crates at most")),
         "docs/guides/rust-client.md"
     );
+}
+
+#[test]
+fn main_binary_needs_neither_datafusion_nor_arrow() {
+    let crates = crates_of("aspen");
+    for prefix in ["datafusion", "arrow", "parquet"] {
+        let found = crates.iter().find(|name| name.starts_with(prefix));
+        assert_eq!(found, None, "the demo would build it; move its use to `aspen-sql`");
+    }
 }
 
 #[test]

@@ -1,47 +1,28 @@
-//! `aspen sql`: read-only SQL over tables and keys.
+//! `aspen sql`: its arguments, and the switch to the binary `aspen-sql`.
 //!
-//! ```text
-//! SQLite (in this process) -> virtual tables -> scans of one snapshot -> the cluster
-//!                                   '-> a local copy of a table that is read repeatedly
-//! ```
-//!
-//! Guarantees that a statement sees one snapshot, and warns wherever its numbers may be inexact.
-//! The design is in `docs/design/sql.md`. Start reading at `statement.rs`.
+//! That binary has the query engine and the Arrow and Parquet formats, which take longer to build
+//! than the rest of Aspen. It parses the same command line. See `docs/design/sql.md`.
 
-mod tokens;
-mod context;
-mod convert;
-mod relation;
-mod plan;
-mod cache;
-mod source;
-mod vtab;
-mod sum;
-mod exactness;
-mod output;
-mod statement;
-mod shell;
+use std::io::{ErrorKind, IsTerminal};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
-use std::io::{IsTerminal, Read};
-
-use aspen_client::{Client, ReadAt};
+use aspen_client::ReadAt;
 use clap::Args;
 
-use self::output::Format;
-use crate::commands::common::serving::exit_on_signal_if_blocked;
-use crate::commands::common::values::at;
+use crate::commands::common::values::{at, bytes};
 use crate::failure::Failure;
 
-const HELP: &str = r#"The dialect is SQLite's. Each statement reads one snapshot of all tables.
-Plain keys are in the table _keys. EXPLAIN QUERY PLAN shows which conditions narrow a scan.
+const HELP: &str = r#"The dialect is PostgreSQL's. Each statement reads one snapshot of all tables.
+Plain keys are in the table _keys. EXPLAIN shows which conditions narrow a scan.
 
 Examples:
   aspen sql "select customer, sum(cents) from purchase group by 1 order by 2 desc limit 10"
-  aspen sql "select key, version from _keys where key glob 'config/*'" --at 10m
+  aspen sql "select key, version from _keys where key like 'config/%'" --at 10m
   aspen sql --csv < report.sql > report.csv"#;
 
-/// Maximum size of the statements on standard input.
-const SCRIPT_BYTES_MAX: u64 = 16 << 20;
+/// The name of the binary, which is in the same directory as `aspen`.
+const BINARY: &str = "aspen-sql";
 
 /// `aspen sql`
 #[derive(Debug, Args)]
@@ -58,6 +39,9 @@ pub struct Sql {
     /// Print one JSON object per row.
     #[arg(long, conflicts_with = "csv")]
     pub json: bool,
+    /// Memory for sorts, joins and groups. Beyond it, they spill to files in TMPDIR.
+    #[arg(long, value_name = "SIZE", value_parser = bytes, default_value = "1GiB")]
+    pub memory: u64,
 }
 
 impl Sql {
@@ -67,31 +51,20 @@ impl Sql {
     }
 }
 
-/// Runs the statements, or the shell.
-pub async fn run(client: &Client, options: &Sql) -> Result<(), Failure> {
-    let at = options.at.unwrap_or_default();
-    let format = match options {
-        Sql { csv: true, .. } => Format::Csv,
-        Sql { json: true, .. } => Format::Json,
-        _ => Format::Table,
+/// Replaces this process with `aspen-sql`, with the same arguments. Returns only if that fails.
+pub fn switch_binary() -> Failure {
+    let own = match std::env::current_exe().and_then(std::fs::canonicalize) {
+        Ok(own) => own,
+        Err(error) => return Failure::other(format!("cannot locate {BINARY}: {error}")),
     };
-    if options.is_interactive() {
-        return shell::run(client, at, format).await;
+    let binary = own.with_file_name(BINARY);
+    let error = Command::new(&binary).args(std::env::args_os().skip(1)).exec();
+    if error.kind() != ErrorKind::NotFound {
+        return Failure::at(&binary, error);
     }
-    let script = options.statement.clone().map_or_else(read_script, Ok)?;
-    if tokens::statements(&script).is_empty() {
-        return Err(Failure::usage("there is no statement to run"));
-    }
-    exit_on_signal_if_blocked();
-    statement::run_all(client, &script, at, format).await
-}
-
-fn read_script() -> Result<String, Failure> {
-    let mut script = String::new();
-    let read = std::io::stdin().take(SCRIPT_BYTES_MAX + 1).read_to_string(&mut script);
-    let bytes = read.map_err(|error| Failure::usage(format!("standard input: {error}")))?;
-    if bytes as u64 > SCRIPT_BYTES_MAX {
-        return Err(Failure::usage(format!("standard input exceeds {SCRIPT_BYTES_MAX} bytes")));
-    }
-    Ok(script)
+    Failure::other(format!(
+        "SQL, Arrow and Parquet need {}, which does not exist; build it with `make sql` (or `make \
+         sql PROFILE=release`), or copy it from a release package",
+        binary.display()
+    ))
 }

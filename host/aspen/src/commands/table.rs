@@ -3,8 +3,8 @@
 //! Out of scope: creating and altering tables, which an upload does (`components.rs`).
 
 mod read;
-mod export;
-mod import;
+pub mod export;
+pub mod import;
 mod jobs;
 
 use aspen_client::tables::{CheckReport, Descriptor, Problem, ProblemKind, Schema, TableState};
@@ -30,9 +30,9 @@ pub enum TableCommand {
     Describe(Target),
     /// Print rows by primary key or index, or print a count or sum.
     Scan(read::Scan),
-    /// Write rows from JSON lines or CSV, and report each rejected line.
+    /// Write rows from JSON lines, CSV, Parquet or Arrow, and report each rejected line.
     Import(Box<import::Import>),
-    /// Write a consistent snapshot of all rows as JSON lines, CSV or Arrow.
+    /// Write a consistent snapshot of all rows as JSON lines, CSV, Parquet or Arrow.
     Export(export::Export),
     /// Verify that indexes, counts and sums match the rows; exit with 1 if problems remain.
     Check {
@@ -77,6 +77,15 @@ pub struct Target {
 }
 
 impl TableCommand {
+    /// Returns true if the command reads or writes Arrow or Parquet.
+    pub fn is_columnar(&self) -> bool {
+        match self {
+            Self::Import(options) => options.columnar().is_some(),
+            Self::Export(options) => options.columnar().is_some(),
+            _ => false,
+        }
+    }
+
     /// Returns true if the command may write.
     pub fn writes(&self) -> bool {
         match self {

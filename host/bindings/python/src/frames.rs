@@ -10,7 +10,7 @@ use arrow_array::ffi::FFI_ArrowSchema;
 use arrow_array::ffi_stream::FFI_ArrowArrayStream;
 use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
-use aspen_arrow::Batcher;
+use aspen_arrow::{Batcher, Survey};
 use aspen_client::Error;
 use aspen_client::tables::RowCursor;
 use pyo3::exceptions::PyRuntimeError;
@@ -43,8 +43,21 @@ struct Progress {
 }
 
 impl Selection {
-    pub fn new(rows: aspen_bindings::Selected, columns: &[String]) -> Result<Selection, Error> {
-        Ok(Selection { batcher: Batcher::new(rows.descriptor(), columns)?, rows: shared(rows) })
+    /// Reads the rows once if a selected decimal has no declared scale.
+    pub async fn new(
+        rows: aspen_bindings::Selected,
+        columns: &[String],
+    ) -> Result<Selection, Error> {
+        let mut survey = Survey::new(rows.descriptor(), columns)?;
+        if survey.fields().is_some() {
+            let mut cursor = rows.open().await?;
+            while let Some(page) = cursor.next_page().await? {
+                for item in page {
+                    survey.add(item.record.value.as_bytes())?;
+                }
+            }
+        }
+        Ok(Selection { batcher: Batcher::new(&survey)?, rows: shared(rows) })
     }
 }
 

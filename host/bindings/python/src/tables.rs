@@ -68,7 +68,7 @@ impl Table {
         let query = to_query(selection)?;
         run(event_loop, async move {
             let rows = table.select(query, to_read_at(at)?).await?;
-            Ok(plain(frames::Selection::new(rows, &columns)?))
+            Ok(plain(frames::Selection::new(rows, &columns).await?))
         })
     }
 

@@ -159,12 +159,13 @@ impl Source {
         let Some(range) = self.rest.clone().filter(|_| self.fetch.is_none() && wanted > 0) else {
             return;
         };
-        let ScanOptions { reverse, keys_only, at, .. } = self.options;
+        let ScanOptions { reverse, keys_only, at, fields, .. } = self.options;
         let scan = ScanRequest {
             shard: self.shard,
             range,
             reverse,
             keys_only,
+            fields,
             limit: u32::try_from(self.size.entries.min(wanted)).unwrap_or(u32::MAX),
             bytes: u32::try_from(self.size.bytes).unwrap_or(u32::MAX),
             reads: vec![],

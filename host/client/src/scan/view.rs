@@ -319,6 +319,7 @@ fn empty_page(shard: ShardId, range: &KeyRange) -> ScanRequest {
         range: range.clone(),
         reverse: false,
         keys_only: true,
+        fields: None,
         limit: 0,
         bytes: 0,
         reads: vec![],

@@ -69,6 +69,23 @@ impl Snapshot {
     /// `InvalidArgument` if the selection does not match the table's fields, and
     /// `FailedPrecondition` if the index is missing.
     pub fn rows(&self, table: &Arc<Descriptor>, query: &Query) -> Result<RowCursor, Error> {
+        self.fields_of_rows(table, query, None)
+    }
+
+    /// Like [`Self::rows`], but the nodes may omit the fields that are not in `fields`, whose bit
+    /// `n` stands for the field at position `n`. Read them with [`aspen_tables::row::read_fields`].
+    ///
+    /// # Errors
+    /// As for [`Self::rows`].
+    pub fn fields_of_rows(
+        &self,
+        table: &Arc<Descriptor>,
+        query: &Query,
+        fields: Option<u64>,
+    ) -> Result<RowCursor, Error> {
+        // The values of an index are not rows.
+        let fields = fields.filter(|_| query.index.is_none());
+        let options = ScanOptions { fields, ..ScanOptions::default() };
         let resolved = Resolved::new(table, query, Purpose::Rows)?;
         let source = match &resolved.keys {
             Keys::Spans(spans) if spans.len() > 1 => {
@@ -76,12 +93,12 @@ impl Snapshot {
                 let merge = Merge::new(reader, spans, &resolved.prefix, ScanOptions::default());
                 Source::Spans(Box::new(merge))
             }
-            _ => Source::Range(Box::new(self.scan(resolved.range())?)),
+            _ => Source::Range(Box::new(self.scan_with(resolved.range(), options)?)),
         };
         Ok(self.cursor(table, source, query.index.is_some()))
     }
 
-    /// Like [`Self::rows`], for a range of integer tags.
+    /// Like [`Self::fields_of_rows`], for a range of integer tags.
     ///
     /// # Errors
     /// As for [`Snapshot::scan`].
@@ -89,13 +106,15 @@ impl Snapshot {
         &self,
         table: &Arc<Descriptor>,
         tags: RangeInclusive<i128>,
+        fields: Option<u64>,
     ) -> Result<RowCursor, Error> {
         let key = |tag: &i128| {
             let tag = Value::Integer(*tag.clamp(&i64::MIN.into(), &u64::MAX.into()));
             layout::primary_key(&table.name, ROWS, [tag])
         };
         let end = KeyRange::prefix(key(tags.end())?).end;
-        let scan = self.scan(KeyRange { start: key(tags.start())?.into(), end })?;
+        let range = KeyRange { start: key(tags.start())?.into(), end };
+        let scan = self.scan_with(range, ScanOptions { fields, ..ScanOptions::default() })?;
         Ok(self.cursor(table, Source::Range(Box::new(scan)), false))
     }
 
@@ -149,6 +168,20 @@ impl RowCursor {
         let shares_view = self.snapshot.has_view(&Snapshot::table_range(&self.table.name));
         self.lookups = fitting.clamp(1, if shares_view { INDEX_PAGE_ROWS } else { 1 });
         Ok(Some(rows))
+    }
+
+    /// Counts the rows, up to `limit`. In an index, it reads only the entries.
+    ///
+    /// # Errors
+    /// As for [`Scan::next_page`].
+    pub async fn count(mut self, limit: usize) -> Result<usize, Error> {
+        let mut count = 0;
+        while count < limit
+            && let Some(page) = self.source.next_page().await?
+        {
+            count += page.len();
+        }
+        Ok(count.min(limit))
     }
 
     fn row_of(&self, entry: &Item) -> impl Future<Output = Result<Item, Error>> + use<> {

@@ -118,6 +118,17 @@ impl Row {
         entries.into_iter().map(|(_, value)| value).collect()
     }
 
+    /// Prepares the row for display: an `f32` of 0.1 is then printed as 0.1, without more digits.
+    #[must_use]
+    pub fn with_short_floats(mut self) -> Row {
+        if let Value::Map(entries) = &mut self.fields {
+            for (ty, (_, value)) in self.types.iter().zip(entries) {
+                ty.shorten_floats(value);
+            }
+        }
+        self
+    }
+
     /// Returns the key of a group, given a value for each field by which its index selects.
     pub(super) fn of_group(
         table: &Descriptor,

@@ -151,6 +151,7 @@ impl Transaction {
             range,
             reverse: false,
             keys_only: false,
+            fields: None,
             limit,
             bytes: u32::MAX,
             reads,

@@ -175,5 +175,16 @@ fn first_keys(shard: ShardId, range: KeyRange) -> ScanRequest {
     let bytes = u32::MAX;
     let reverse = false;
     let keys_only = false;
-    ScanRequest { shard, range, reverse, keys_only, limit, bytes, reads, consistency, view }
+    ScanRequest {
+        shard,
+        range,
+        reverse,
+        keys_only,
+        fields: None,
+        limit,
+        bytes,
+        reads,
+        consistency,
+        view,
+    }
 }

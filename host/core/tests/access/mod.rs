@@ -226,6 +226,7 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         range: range.clone(),
         reverse: false,
         keys_only: true,
+        fields: None,
         limit: 1,
         bytes: 1,
         reads: reads.clone(),

@@ -11,6 +11,7 @@ use aspen_core::state::{Header, Resident};
 use aspen_core::view::{HostError, Item, Page, View};
 use aspen_protocol::request::Get;
 use aspen_protocol::{Consistency, ErrorReply, ScanRequest, Validated};
+use aspen_tables::row::select_fields;
 
 use crate::cross_shard::wait_for_writers;
 use crate::if_blocked::IfBlocked;
@@ -157,6 +158,7 @@ pub fn page(view: &dyn View, header: Header, request: &ScanRequest) -> Result<Pa
     let mut items = vec![];
     let mut bytes = 0;
     let mut more = false;
+    let mut selected = vec![];
     view.scan(&request.range, request.reverse, &mut |key, mut record| {
         if request.keys_only {
             record.value = Value::new([]).expect("an empty value is allowed");
@@ -166,6 +168,13 @@ pub fn page(view: &dyn View, header: Header, request: &ScanRequest) -> Result<Pa
         if items.len() >= limit || (bytes > bytes_max && !items.is_empty()) {
             more = true;
             return false;
+        }
+        // The whole row has counted toward the limit, which therefore bounds this work too.
+        if let Some(fields) = request.fields {
+            selected.clear();
+            if select_fields(record.value.as_bytes(), fields, &mut selected).is_some() {
+                record.value = Value::new(&selected[..]).unwrap_or(record.value);
+            }
         }
         let key = Key::new(key).expect("stored keys are within the limit");
         items.push(Item { key, record });

@@ -172,9 +172,9 @@ fn process_release_files_install_without_rust() {
     let found = Command::new("sh").args(["-c", tools]).output().unwrap().status.success();
     require(found, "Python 3.11 with venv, npm or dpkg-deb");
     // Cargo leaves the libraries that it builds for tests in `deps`.
-    let script = r#"ln -s "$1" "$(dirname "$1")"/deps/lib*aspen*.so "$2"
+    let script = r#"ln -s "$1" "$1-sql" "$(dirname "$1")"/deps/lib*aspen*.so "$2"
         release/assemble.py --trial "$2" "$2/files"
-        release/verify.py "$2/files" checksums debian client getting_started"#;
+        release/verify.py "$2/files" checksums debian client getting_started sql"#;
     let directory = tempfile::tempdir().unwrap();
     let mut sh = Command::new("sh");
     sh.args(["-ec", script, "sh", ASPEN, path(directory.path())]).current_dir(root());

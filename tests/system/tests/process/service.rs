@@ -1,5 +1,6 @@
 //! Installs the Debian package, and checks the systemd unit with systemd's offline tools.
 
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -29,6 +30,7 @@ exec chroot "$1/root" sh -euc '
   until grep -qs ready /tmp/ready; do kill -0 $!; sleep 0.1; done
   export ASPEN_CONNECT=/var/lib/aspen/node
   cd /session && bash tour.sh >&2
+  test "$(aspen sql statement)" = "sql statement"
   aspen get greeting && echo
   stat --format "%U %a" /var/lib/aspen/node
   zcat /usr/share/man/man1/aspen-node.1.gz | grep -c "^.SH"
@@ -71,8 +73,13 @@ fn process_debian_package_installs_a_working_node() {
     let root = directory.path().join("root");
     std::fs::create_dir(&root).unwrap();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/aspen/package/debian.sh");
+    // `echo` stands in for `aspen-sql`, which is large. `release/verify.py` tests the real one.
+    let binary = directory.path().join("aspen");
+    symlink(ASPEN, &binary).unwrap();
+    symlink("/bin/echo", directory.path().join("aspen-sql")).unwrap();
     // Skip compression, which would take most of the test's time.
-    let made = Command::new(script).args([ASPEN, path(directory.path()), "-Znone"]).output();
+    let made =
+        Command::new(script).args([path(&binary), path(directory.path()), "-Znone"]).output();
     let (code, package, errors) = reported(made.unwrap());
     assert_eq!((code, &errors[..]), (0, ""));
     let alone = ["--mount", "--pid", "--fork", "--kill-child"];

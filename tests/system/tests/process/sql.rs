@@ -1,6 +1,12 @@
-//! `aspen sql`: results, plans, exactness, permissions, cancellation and the shell.
+//! `aspen sql`: output formats, plans, limits, permissions, cancellation and the shell.
+//!
+//! `differential` and `tpch` compare its answers with those of PostgreSQL.
 
-mod model;
+mod compare;
+mod differential;
+mod generator;
+mod postgres;
+mod tpch;
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -11,7 +17,8 @@ use aspen_tables::component::append_schemas;
 use aspen_tests::guests::component;
 use serde_json::{Value as Json, json};
 
-use crate::process::server::{ASPEN, aspen, path, require, run};
+use self::postgres::input;
+use crate::process::server::{ASPEN, aspen, path, reported, require, run};
 use crate::process::tables::{now, write};
 use crate::process::top::Terminal;
 use crate::process::txn::Node;
@@ -25,6 +32,10 @@ pub fn create(node: &Node, name: &str, fields: &str, key: &[&str], indexes: Json
     let fields = Vec::from_iter(fields.split(';').map(field));
     let schema =
         json!({"name": name, "version": 1, "key": key, "fields": fields, "indexes": indexes});
+    declare(node, name, &schema);
+}
+
+fn declare(node: &Node, name: &str, schema: &Json) {
     let mut bytes = component("bank");
     append_schemas(&mut bytes, &schema.to_string());
     node.does(&format!("upload {} --name {name}", write(node, "tables.wasm", bytes)));
@@ -40,15 +51,14 @@ fn rows(node: &Node, sql: &str) -> String {
 }
 
 #[track_caller]
-fn reports(node: &Node, sql: &str, code: i32, words: &str) -> String {
+fn fails(node: &Node, sql: &str, code: i32, words: &str) {
     let reported = node.run(&["sql", "--csv", sql]);
     assert!(reported.0 == code && reported.2.contains(words), "{sql}: {reported:?}");
-    Vec::from_iter(reported.1.lines().skip(1)).join(" ")
 }
 
 /// Returns a result, and the number of rows that it has read from the cluster.
 fn cost(node: &Node, sql: &str) -> (String, u64) {
-    let (code, output, log) = node.run(&["--log", "aspen::commands=debug", "sql", "--csv", sql]);
+    let (code, output, log) = node.run(&["--log", "aspen_sql=debug", "sql", "--csv", sql]);
     assert_eq!(code, 0, "{log}");
     let read = log.rsplit_once("rows=").unwrap().1.lines().next().unwrap().parse().unwrap();
     (output.lines().last().unwrap().into(), read)
@@ -78,20 +88,37 @@ fn process_sql_prints_tables_csv_and_json_and_refuses_writes() {
         node.ok(&["sql", top]),
         "customer  cents\n       9     28\n       8     26\n(2 rows)"
     );
-    let odd = r#"select null a, '' a, 'x,"' || char(27) b, x'ff' c, kind from purchase limit 1"#;
-    assert_eq!(node.ok(&["sql", "--csv", odd]), "a,a,b,c,kind\n,\"\",\"x,\"\"\x1b\",ff,true");
-    let json = r#"{"a":null,"a_":"","b":"x,\"\u001b","c":"ff","kind":true}"#;
+    let odd = r#"select null a, '' a, 'x,"' || chr(27) b, '\xff'::bytea c, kind, 0.10 d
+        from purchase limit 1"#;
+    let csv = "a,a,b,c,kind,d\n,\"\",\"x,\"\"\x1b\",\\xff,true,0.10";
+    assert_eq!(node.ok(&["sql", "--csv", odd]), csv);
+    let json = r#"{"a":null,"a_":"","b":"x,\"\u001b","c":"\\xff","kind":true,"d":0.10}"#;
     assert_eq!(node.ok(&["sql", "--json", odd]), json);
     assert!(node.ok(&["sql", odd]).contains(r#"x,"\u{1b}"#));
-    for write in
-        ["delete from purchase", "with t as (select 1) delete from purchase", "attach 'x' as y"]
-    {
-        reports(&node, write, 2, "to write, call a function");
-    }
-    reports(&node, "select 1 from purchases", 4, "did you mean purchase?");
-    reports(&node, "select \"cent\" from purchase", 2, "purchase has customer, id,");
-    reports(&node, "choose 1", 2, "syntax error");
 
+    for write in [
+        "delete from purchase",
+        "update purchase set cents = 0",
+        "with t as (delete from purchase returning id) select * from t",
+        "create table t (id integer)",
+        "copy purchase to 'purchase.csv'",
+    ] {
+        fails(&node, write, 2, "to write, call a function");
+    }
+    fails(&node, "select 1 from purchases", 4, "did you mean purchase?");
+    fails(&node, "select cent from purchase", 2, "column cent does not exist");
+    fails(&node, "choose 1", 2, "syntax error");
+    fails(&node, "show tables", 2, "aspen table list");
+    fails(&node, "select 1 / (id - 7) from purchase", 2, "division by zero");
+    fails(&node, "select cents + 9223372036854775807 from purchase", 2, "bigint out of range");
+    fails(&node, "select 1 from purchase where id = 'five'", 2, "five");
+    fails(&node, "select date '2030-02-30'", 2, "2030-02-30");
+    assert_eq!(rows(&node, "select count(*) from public.purchase"), "20");
+}
+
+#[test]
+fn process_sql_reads_the_past_and_plain_keys() {
+    let node = purchases(2, 20);
     let before = now(&node);
     load(&node, "purchase", "customer,id,item,code,kind,cents\n1,99,0,0,false,0");
     for line in ["put config/a 1", "put config/b 2", r"put \xff 3", "put 0 4"] {
@@ -101,7 +128,7 @@ fn process_sql_prints_tables_csv_and_json_and_refuses_writes() {
     assert_eq!(rows(&node, counts), "21,5");
     assert!(node.ok(&["sql", "--csv", counts, "--at", &before]).ends_with("\n20,1"));
     assert_eq!(
-        cost(&node, "select sum(value) from _keys where key glob 'config/*'"),
+        cost(&node, "select sum(value::int) from _keys where key like 'config/%'"),
         ("3".into(), 2)
     );
     assert_eq!(rows(&node, "select key from _keys where key > 'k'"), r"\xff");
@@ -110,194 +137,169 @@ fn process_sql_prints_tables_csv_and_json_and_refuses_writes() {
 }
 
 #[test]
-fn process_sql_narrows_scans_and_reads_a_joined_table_a_bounded_number_of_times() {
+fn process_sql_conditions_narrow_scans() {
     let node = purchases(3, 3_000);
-    for (condition, plan, count, read) in [
-        ("cents = 5", "ALL ROWS", 1, 3_000),
-        ("customer = 1 and id = 11", "USING PRIMARY KEY (customer=? AND id=?)", 1, 1),
-        ("customer = 1 and id > 2981", "USING PRIMARY KEY (customer=? AND id>=?)", 1, 2),
-        ("customer between 8 and 20", "USING PRIMARY KEY (customer>=? AND customer<=?)", 600, 600),
-        ("customer = 1 and item = 1", "USING INDEX by_item (customer=? AND item=?)", 43, 43),
-        ("code in (3000, 3001, 7)", "USING INDEX by_code (code=?)", 2, 2),
+    for (condition, access, count, read) in [
+        ("cents = 5", "all rows", 1, 3_000),
+        ("customer = 1 and id = 11", "primary key (customer =, id =)", 1, 1),
+        ("customer = 1 and id > 2981", "primary key (customer =, id in a range)", 1, 2),
+        ("customer between 8 and 20", "primary key (customer in a range)", 600, 600),
+        ("customer = 1 and item = 1", "index by_item (customer =, item =)", 43, 43),
+        ("code in (3000, 3001, 7)", "index by_code (code =)", 2, 2),
+        ("code = 3000 or code = 3001.0", "index by_code (code =)", 2, 2),
     ] {
         let sql = format!("select count(*) from purchase where {condition}");
-        assert_eq!(
-            node.ok(&["sql", &format!("explain query plan {sql}")]),
-            format!("SCAN purchase {plan}")
-        );
+        let plan = node.ok(&["sql", &format!("explain {sql}")]);
+        assert!(plan.contains(&format!("ScanExec: purchase, {access}")), "{sql}: {plan}");
         assert_eq!(cost(&node, &sql), (count.to_string(), read), "{sql}");
     }
-    for (sql, count) in [
-        ("purchase a join purchase b on a.cents = b.code - 3000 and a.item = b.item", 3_000),
-        ("purchase a cross join purchase b on b.customer = a.customer and b.id = a.id", 3_000),
-        ("purchase a cross join purchase b on b.customer = a.item where a.id < 500", 150_000),
-        ("purchase a where exists (select 1 from purchase where cents > a.code - 2)", 1),
-        ("purchase where kind = true", 3_000),
-    ] {
-        let (found, read) = cost(&node, &format!("select count(*) from {sql}"));
-        assert!(found == count.to_string() && read < 30_000, "{sql}: {found}, {read} rows read");
-    }
 }
 
 #[test]
-fn process_sql_is_exact_or_says_that_it_is_not() {
-    let node = Node::start(1);
-    let fields = r#"id u64; price {"decimal":[18,2]}; n s64; x f64; at timestamp"#;
-    create(&node, "t", fields, &["id"], json!([]));
-    let csv: String =
-        (1..=1000).map(|id| format!("{id},0.07,{id},0.5,2030-01-31T08:00:00Z\n")).collect();
-    load(&node, "t", format!("id,price,n,x,at\n{csv}0,10.10,0,0.5,2029-12-31T23:59:59.5Z"));
-    assert_eq!(rows(&node, "select sum(price), max(price) > 1000 from t"), "80.1,0");
-    assert_eq!(rows(&node, "select price from t where price = 10.1"), "10.10");
-    assert_eq!(rows(&node, "select count(*) from t where price = 0.07"), "1000");
-    let window = "select sum(price) over (order by id rows 2 preceding) from t order by id limit 4";
-    assert_eq!(rows(&node, window), "10.1 10.17 10.24 0.21");
-    assert_eq!(rows(&node, "select at from t where at < '2030-01-01'"), "2029-12-31 23:59:59.500");
-    assert_eq!(
-        rows(&node, "select count(*) from t where at = datetime('2030-01-31T09:00+01:00')"),
-        "1000"
-    );
-    for (sql, warning) in [
-        ("select count(*) from t where price <= 0.06 + 0.01", "arithmetic on decimals"),
-        ("select sum(price * n) from t", "aspen table export --arrow"),
-        ("select count(*) from t where at > unixepoch('2031-01-01')", "t.at is text"),
-        ("select count(*) from t where at < '2030-1-2' or n = 1", "is compared as text"),
-        ("select count(*) from t where at < '2030-02-30'", "is compared as text"),
-        ("select count(*) from t where id = 'five'", "t.id is a number"),
-        ("select count(*) from t where price = 'abc'", "t.price is a number"),
-        ("with c(a, b, c, d, e) as (select t.* from t) select max(b * 3) from c", "on decimals"),
-        ("select max(n * 9223372036854775807) from t", "large integers"),
-    ] {
-        reports(&node, sql, 0, warning);
-    }
+fn process_sql_joins_a_few_rows_with_a_large_table_without_scanning_it() {
+    let node = purchases(3, 3_000);
+    create(&node, "refund", "customer u32; id u32; code s32", &["customer", "id"], json!([]));
+    load(&node, "refund", "customer,id,code\n1,11,3011\n2,22,3022\n3,4,-1");
 
-    for condition in ["id = '5'", "id = substr(at, 3, 1)", "id in (select '3')", "id < '1'"] {
-        assert_eq!(rows(&node, &format!("select count(*) from t where {condition}")), "1");
-    }
-    reports(&node, "show tables", 2, "aspen table list");
-    assert_eq!(rows(&node, "select floor(price), sqrt(16) from t where id = 0"), "10.0,4.0");
-    reports(&node, "select extract(year from at) from t", 2, "SQLite has strftime(");
-    reports(&node, "select n::int from t", 2, "SQLite has CAST(");
-    reports(&node, "select 1 from public.t", 2, "tables have no schema");
-
-    let (max, time) = (u64::MAX, "2030-01-01T00:00:00Z");
-    let large = format!(
-        "{max},9999999999999.99,{0},NaN,{time}\n{1},9999999999999.99,{0},1,{time}",
-        i64::MAX,
-        max - 1
-    );
-    load(&node, "t", format!("id,price,n,x,at\n{large}"));
-    let sum = reports(&node, "select sum(price) from t", 0, "more than 15 digits");
-    assert_eq!(sum, "20000000000080.08");
-    let ids = reports(&node, "select id from t order by id desc limit 3", 0, "above 2^63-1");
-    assert_eq!(ids, format!("{max} {} 1000", max - 1));
-    assert_eq!(
-        reports(&node, &format!("select count(*) from t where id = '{max}'"), 0, "2^63"),
-        "1"
-    );
-    for (condition, remedy) in [
-        (format!("id = {max}"), format!("write '{max}'")),
-        ("id + 0 > 9999999999999999999".into(), "write '09999999999999999999'".into()),
-        ("id > '9999999999999999999'".into(), "as '09999999999999999999'".into()),
+    let key = "p.customer = r.customer and p.id = r.id";
+    let mut scans = vec![];
+    for (from, count) in [
+        (format!("refund r join purchase p on {key}"), 2),
+        (format!("purchase p join refund r on {key}"), 2),
+        ("purchase p, refund r where p.code = r.code".into(), 2),
+        (format!("refund r left join purchase p on {key}"), 3),
+        (format!("purchase p right join refund r on {key}"), 3),
+        ("purchase where code in (select code from refund)".into(), 2),
+        ("refund where code in (select code from purchase)".into(), 2),
+        (format!("refund r where exists (select 1 from purchase p where {key})"), 2),
+        (format!("purchase p where exists (select 1 from refund r where {key})"), 2),
+        (format!("refund r where not exists (select 1 from purchase p where {key})"), 1),
+        (format!("refund r where (select max(cents) from purchase p where {key}) > 11"), 1),
+        (format!("refund r where (select cents from purchase p where {key}) > 11"), 1),
+        (format!("purchase r join purchase p on {key} where r.code = 3011"), 1),
     ] {
-        reports(&node, &format!("select count(*) from t where {condition}"), 2, &remedy);
-    }
-    let large = "select count(*) from t where id > '09999999999999999999'";
-    assert_eq!(reports(&node, large, 0, "above 2^63-1"), "2");
-    reports(&node, "select sum(id) from t", 2, "exceeds 64 bits");
-    for sql in [
-        format!("select count(*) from t where id in ('{max}', 2000)"),
-        format!("select count(*) from t where id > '{}'", max - 1),
-        format!("select count(*) from t where id = '{max}' and id > '{}'", max - 1),
-        format!("select count(*) from t where id = '{max}' and length(id) = 20"),
-        "select count(*) from t where id = printf('%020u', -1) and length(id) = 20".into(),
-        "select count(*) from t where id = '1844674407' || '3709551615' and id > 1e30".into(),
-        "select count(*) - 1 from t a full join t b using (id) where a.price > 1000".into(),
-        "select count(*) - 1 from t a join t b using (id) where a.price > 1000".into(),
-    ] {
-        assert_eq!(reports(&node, &sql, 0, "without quotes"), "1", "{sql}");
-    }
-    let both = format!("select count(*) from t where id in ('{max}', '{}')", max - 1);
-    assert_eq!(cost(&node, &both), ("2".into(), 2));
-    let counts = "(select id, count(*) c from t group by id)";
-    let joined = format!("select c from t join {counts} x on x.id = t.id where t.id = 5");
-    assert_eq!(cost(&node, &joined), ("1".into(), 2));
-    let merged = format!(
-        "select count(*) from (select id from t where id = 5) full join \
-         (select '{max}' id union all select '{0}') using (id) where id = '{0}'",
-        max - 1
-    );
-    assert_eq!(reports(&node, &merged, 0, "without quotes"), "1");
-    // Output that has been printed is not repeated.
-    let block = "select hex(zeroblob(1 << 20))";
-    let late = "union all select id from t where price > 1000 and id <> printf('%020u', -1)";
-    let printed = reports(&node, &format!("{block} {late}"), 0, "without quotes");
-    assert_eq!(printed.split_once(' ').unwrap().1, (max - 1).to_string());
-    for late in [late, "union all select id from t where price > 1000 and length(id) < 20"] {
-        reports(&node, &format!("{block} from t where id = '5' {late}"), 2, "printed changed");
-    }
-    assert_eq!(reports(&node, "select count(*) from t where x is null", 0, "t.x has NaN"), "1");
-    reports(&node, "select sum(n) from t", 2, "exceeds 64 bits");
-    reports(&node, "select sum(n), min(price) from t", 2, "exceeds 64 bits");
-    load(&node, "t", format!("id,price,n,x,at\n2000,1234567890123456.78,0,0,{time}"));
-    reports(&node, "select max(price) from t", 2, "1234567890123456.78, but SQLite keeps only");
-}
-
-#[test]
-fn process_sql_compares_times_ids_and_nested_decimals_by_value() {
-    let node = Node::start(2);
-    let fields = r#"id uuid; at timestamp; tips {"list":{"decimal":[6,2]}}"#;
-    create(&node, "t", fields, &["id", "at"], json!([]));
-    let id = "0190a3f4-0000-7000-8000-00000000000a";
-    let row = |(at, tips)| format!("{id},{at}Z,\"{tips}\"\n");
-    let csv = [("2030-01-31T00:00:00", "{0.10,0.20}"), ("2030-01-31T08:00:00.5", "{9,100.10}")];
-    load(&node, "t", format!("id,at,tips\n{}", csv.map(row).concat()));
-    for (condition, count) in [
-        ("at = '2030-01-31'", "1"),
-        ("at > '2030-01-31'", "1"),
-        ("at between '2030-01-30' and '2030-01-31'", "1"),
-        ("at = '2030-01-31T09:00:00.5+01:00'", "1"),
-        ("at >= '2030-01-31 00:00:00.000' and at < '2031'", "2"),
-        ("at like '2030-01%' and tips ->> 1 > 50", "1"),
-    ] {
-        for tag in ["".into(), format!("id = '{}' and", id.to_uppercase())] {
-            assert_eq!(
-                rows(&node, &format!("select count(*) from t where {tag} {condition}")),
-                count
-            );
+        let (found, read) = cost(&node, &format!("select count(*) from {from}"));
+        assert_eq!(found, count.to_string(), "{from}");
+        if read > 10 {
+            scans.push((from, read));
         }
     }
-    let tips = "select sum(value), max(value) from t, json_each(tips) group by at";
-    assert_eq!(rows(&node, tips), "0.3,0.2 109.1,100.1");
+    assert!(scans.is_empty(), "these read too many rows: {scans:#?}");
 }
 
 #[test]
-fn process_sql_compares_dates_and_enums_as_text_and_never_misses_a_long_decimal() {
-    let node = Node::start(2);
-    let fields = r#"id u8; due date; level {"enum":["low","high"]}; amount {"decimal":[28,2]}"#;
-    let indexes = json!([
-        {"name": "by_level", "kind": "index", "fields": ["level"]},
-        {"name": "by_amount", "kind": "index", "fields": ["amount"]},
-    ]);
-    create(&node, "t", fields, &["id", "due"], indexes);
-    let long = "12345678901234567890123456.78";
-    let csv = format!("1,2030-01-31,low,0.10\n1,2030-02-01,high,0.20\n2,0001-01-01,low,{long}");
-    load(&node, "t", format!("id,due,level,amount\n{csv}"));
-    for (condition, expected) in [
-        ("due = '2030-01-31'", "2030-01-31"),
-        ("due > date('2030-01-31')", "2030-02-01"),
-        ("due >= '2030-02'", "2030-02-01"),
-        ("level >= 'high' order by level", "2030-02-01 2030-01-31"),
-        ("amount = 0.2", "2030-02-01"),
+fn process_sql_reads_each_side_of_a_large_join_once() {
+    let node = purchases(3, 3_000);
+    for (from, count) in [
+        ("purchase a join purchase b on a.cents = b.code - 3000 and a.item = b.item", 3_000),
+        ("purchase a join purchase b on b.customer = a.customer and b.id = a.id", 3_000),
+        ("purchase a join purchase b on b.customer = a.item where a.id < 500", 150_000),
+        ("purchase a where exists (select 1 from purchase where cents > a.code - 2)", 1),
     ] {
-        let sql = format!("select due from t where id = 1 and {condition}");
-        assert_eq!(rows(&node, &sql), expected, "{sql}");
+        let (found, read) = cost(&node, &format!("select count(*) from {from}"));
+        assert!(found == count.to_string() && read <= 6_000, "{from}: {found}, {read} rows read");
     }
-    assert_eq!(rows(&node, "select sum(amount) from t where id = 1"), "0.3");
-    reports(&node, "select due from t where due = '2030-01-31 00:00:00'", 0, "see date()");
-    reports(&node, "select sum(amount) from t", 2, "SQLite keeps only");
-    let lookup = format!("select due from t where id = 2 and amount = {long}");
-    reports(&node, &lookup, 2, "SQLite keeps only");
+}
+
+#[test]
+fn process_sql_spills_sorts_groups_and_joins_that_exceed_its_memory() {
+    let node = purchases(2, 3_000);
+    // These are 120,000 distinct texts, and three times as many bytes as the memory.
+    let wide = "with wide as (
+        select lpad((id * 40 + n)::text, 400, '0') as text
+        from purchase, generate_series(0, 39) n)";
+    for (query, expected) in [
+        ("select text::int from wide order by text desc offset 119999", "0"),
+        ("select count(*), max(n) from (select count(*) n from wide group by text) g", "120000,1"),
+        ("select count(*) from wide a join wide b using (text)", "120000"),
+    ] {
+        let output = node.ok(&["sql", "--csv", "--memory", "16MiB", &format!("{wide} {query}")]);
+        assert_eq!(output.lines().last(), Some(expected), "{query}");
+    }
+}
+
+#[test]
+fn process_sql_rejects_a_label_that_is_not_in_the_enum() {
+    let node = Node::start(1);
+    create(&node, "job", r#"id u8; level {"enum":["low","high"]}"#, &["id"], json!([]));
+    load(&node, "job", "id,level\n1,low");
+    for expression in [
+        "level = 'HIGH'",
+        "'HIGH' > level",
+        "level in ('low', 'HIGH')",
+        "level not in ('HIGH')",
+        "level between 'low' and 'HIGH'",
+        "case when level = 'HIGH' then true end",
+        "case level when 'HIGH' then true end",
+        "coalesce(level, 'HIGH') is null",
+    ] {
+        fails(&node, &format!("select {expression} from job"), 2, "the labels are low, high");
+        fails(&node, &format!("select id from job where {expression}"), 2, "HIGH");
+    }
+}
+
+#[test]
+fn process_sql_reads_the_default_of_a_field_that_a_row_was_written_without() {
+    let node = Node::start(2);
+    create(&node, "item", "id u32", &["id"], json!([]));
+    load(&node, "item", "id\n1");
+    let fields = json!([
+        {"name": "id", "type": "u32"},
+        {"name": "stock", "type": "s32", "default": 7},
+        {"name": "level", "type": {"enum": ["low", "high"]}, "default": "high"},
+        {"name": "note", "type": {"option": "string"}},
+    ]);
+    declare(&node, "item", &json!({"name": "item", "version": 1, "key": ["id"], "fields": fields}));
+    load(&node, "item", "id,stock,level,note\n2,1,low,new");
+
+    assert_eq!(rows(&node, "select * from item order by id"), "1,7,high, 2,1,low,new");
+    assert_eq!(rows(&node, "select sum(stock) from item"), "8");
+    assert_eq!(rows(&node, "select id from item where level = 'high' and note is null"), "1");
+}
+
+#[test]
+fn process_sql_reads_records_as_json_and_the_fields_of_a_null_record_as_null() {
+    let node = Node::start(1);
+    create(&node, "t", r#"id u8; point {"option":{"record":{"x":"s8"}}}"#, &["id"], json!([]));
+    load(&node, "t", "id,point\n1,\"{\"\"x\"\":5}\"\n2,");
+    assert_eq!(rows(&node, "select id, (point ->> 'x')::int from t order by id"), "1,5 2,");
+}
+
+#[test]
+fn process_sql_names_the_command_that_builds_its_binary() {
+    let directory = tempfile::tempdir().unwrap();
+    let alone = directory.path().join("aspen");
+    std::fs::copy(ASPEN, &alone).unwrap();
+    for line in ["sql select", "table export t --parquet"] {
+        let output = Command::new(&alone).args(line.split(' ')).output().unwrap();
+        let (code, _, errors) = reported(output);
+        assert!(code == 1 && errors.contains("`make sql`"), "{line}: {errors}");
+    }
+}
+
+#[test]
+fn process_sql_answers_or_rejects_very_deep_and_long_statements() {
+    let node = Node::start(1);
+    for size in [50, 1_000, 20_000, 200_000] {
+        for (start, open, middle, close) in [
+            ("select ", "(", "1", ")"),
+            ("select ", "abs(", "1", ")"),
+            ("select ", "not ", "true", ""),
+            ("select ", "case when true then ", "1", " end"),
+            ("select ", "", "1", " + 1"),
+            ("select ", "", "1", "::int"),
+            ("select 1 where ", "", "false", " or 1 = 2"),
+            ("select 1 in (", "1, ", "1)", ""),
+            ("", "select * from (", "select 1", ") t"),
+            ("", "", "select 1", " union all select 1"),
+        ] {
+            let sql = format!("{start}{}{middle}{}", open.repeat(size), close.repeat(size));
+            let done = aspen(&node.dir).arg("sql").stdin(input(&sql)).output().unwrap();
+            let errors = String::from_utf8_lossy(&done.stderr);
+            let is_clean = matches!(done.status.code(), Some(0 | 2)) && errors.len() < 1_000;
+            assert!(is_clean, "{size} of {open}{middle}{close}: {}, {errors:.1000}", done.status);
+        }
+    }
 }
 
 #[test]
@@ -313,7 +315,7 @@ fn process_sql_needs_only_the_permissions_of_its_scans() {
     let ticket = node.does("auth add ada --role analyst");
     let as_ada = |sql| run(Path::new(&ticket), &["sql", "--csv", sql]);
     assert_eq!(as_ada("select count(*) n from zone z join purchase on customer = z.id").1, "n\n20");
-    assert_eq!(as_ada("select key from _keys where key glob 'open/*'").1, "key\nopen/a");
+    assert_eq!(as_ada("select key from _keys where key like 'open/%'").1, "key\nopen/a");
     // These are more tables than a tenant has views.
     assert_eq!(as_ada("select count(*) n from u, v, w, x, zone").1, "n\n32");
     for sql in ["select * from secret", "select * from _keys"] {
@@ -324,7 +326,7 @@ fn process_sql_needs_only_the_permissions_of_its_scans() {
 #[test]
 fn process_ctrl_c_cancels_a_statement_and_marks_its_output() {
     let node = Node::start(1);
-    let endless = "with t(n) as (select 1 union all select n + 1 from t) select n from t";
+    let endless = "select n from generate_series(1, 1000000) m, generate_series(1, 1000000) n";
     let mut command = aspen(&node.dir);
     command.args(["sql", "--csv", endless]).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.spawn().unwrap();
@@ -356,11 +358,9 @@ fn process_sql_shell_completes_continues_cancels_and_remembers() {
     shows(&[], "aspen>");
     shows(&["select max(cust", "Tab"], "max(customer");
     shows(&[") as m", "Enter", "from purchase\\;", "Enter"], "m\n9\n(1 row)\naspen>");
-    shows(&["select x\\;", "Enter"], "no such column: x\naspen>");
-    shows(
-        &["with t as (select 1 union all select 1 from t) select count(*) from t\\;", "Enter"],
-        "s",
-    );
+    shows(&["select x\\;", "Enter"], "column x does not exist\naspen>");
+    let endless = "with recursive t as (select 1 union all select 1 from t) select count(*) from t";
+    shows(&[endless, "\\;", "Enter"], "s");
     shows(&["C-c"], "canceled\naspen>");
     shows(&["\\q", "Enter"], "Ctrl-D)\naspen>");
     shows(&["Up", "Up", "Up"], "aspen> select x;");

@@ -355,6 +355,7 @@ async fn placement_map_cannot_be_read_through_the_audit_range() {
             range,
             reverse,
             keys_only,
+            fields: None,
             limit,
             bytes,
             reads,

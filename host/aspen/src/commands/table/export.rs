@@ -1,8 +1,8 @@
-//! `aspen table export`: a snapshot of a table as JSON lines, CSV or Arrow IPC.
+//! `aspen table export`: a snapshot of a table as JSON lines, CSV or a columnar format.
 //!
 //! Guarantees that all rows have the same version, and that a failed export does not look complete:
 //! a file is renamed only at the end, and other output is cut within a row or a message, even
-//! if the process is killed.
+//! if the process is killed. Out of scope: encoding Arrow and Parquet (`aspen-sql`).
 
 use std::fs::Permissions;
 use std::io::Write;
@@ -10,11 +10,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use arrow_ipc::writer::{FileWriter, StreamWriter};
-use aspen_arrow::Batcher;
 use aspen_client::tables::{Descriptor, Field, Query, Row};
-use aspen_client::{Client, Item, KeyRange, ReadAt, ScanOptions, Snapshot};
-use aspen_import::{INCOMPLETE_EXPORT, csv_header, csv_row, versioned, with_version};
+use aspen_client::{Client, KeyRange, ReadAt, ScanOptions, Snapshot};
+use aspen_import::{Columnar, INCOMPLETE_EXPORT, csv_header, csv_row, versioned, with_version};
 use aspen_tables::layout::{self, SEQUENCES};
 use clap::{ArgGroup, Args};
 use tempfile::NamedTempFile;
@@ -29,7 +27,7 @@ use crate::print::{print_line, progress_bar, try_print};
 const HELP: &str = "\
 Examples:
   aspen table export booking --csv > bookings.csv
-  aspen table export booking --arrow --output bookings.arrow";
+  aspen table export booking --output bookings.parquet";
 
 /// `aspen table export`
 #[derive(Debug, Args)]
@@ -50,6 +48,9 @@ pub struct Export {
     /// Write JSON lines (the default).
     #[arg(long, group = "format")]
     pub json: bool,
+    /// Write Parquet, compressed with Zstandard. This is the default for a file named *.parquet.
+    #[arg(long, group = "format")]
+    pub parquet: bool,
     /// Write an Arrow IPC file (Feather). This is the default for a file named *.arrow.
     #[arg(long, group = "format")]
     pub arrow: bool,
@@ -62,16 +63,25 @@ pub struct Export {
 enum Format {
     Json,
     Csv,
-    ArrowFile,
-    ArrowStream,
+    Columnar(Columnar),
 }
 
-/// Turns rows into bytes.
-enum Encoder {
-    Json,
-    Csv(Vec<Field>),
-    ArrowFile(Batcher, Box<FileWriter<Vec<u8>>>),
-    ArrowStream(Batcher, Box<StreamWriter<Vec<u8>>>),
+/// Turns the rows of a table into bytes.
+pub trait Encoder {
+    /// Appends the bytes, if any, that are complete after one more stored row.
+    fn push(&mut self, stored: &[u8], out: &mut Vec<u8>) -> Result<(), Failure>;
+
+    /// Appends the remaining bytes.
+    fn finish(self, out: &mut Vec<u8>) -> Result<(), Failure>;
+}
+
+/// Writes JSON lines or CSV.
+struct TextEncoder {
+    table: Arc<Descriptor>,
+    /// The columns of CSV; `None` for JSON.
+    columns: Option<Vec<Field>>,
+    /// The header row, until it has been written.
+    header: Vec<u8>,
 }
 
 /// The destination. Dropping it before it is finished marks it as incomplete.
@@ -84,8 +94,22 @@ struct Output {
     is_text: bool,
 }
 
-/// Writes a snapshot of all rows.
+/// Writes a snapshot of all rows as text.
 pub async fn run(client: &Client, options: &Export) -> Result<(), Failure> {
+    let encoder = async |_: &Snapshot, table: Arc<Descriptor>| {
+        let columns = (options.format() == Format::Csv).then(|| with_version(&table));
+        let header = columns.as_deref().map(csv_header).unwrap_or_default().into_bytes();
+        Ok(TextEncoder { table, columns, header })
+    };
+    run_with(client, options, encoder).await
+}
+
+/// Writes a snapshot of all rows, with the encoder that a function returns for the table.
+pub async fn run_with<E: Encoder>(
+    client: &Client,
+    options: &Export,
+    encoder: impl AsyncFnOnce(&Snapshot, Arc<Descriptor>) -> Result<E, Failure>,
+) -> Result<(), Failure> {
     let format = options.format();
     let mut output = Output::open(options.output.as_deref(), format)?;
     exit_on_signal_if_blocked();
@@ -93,47 +117,54 @@ pub async fn run(client: &Client, options: &Export) -> Result<(), Failure> {
         let at = options.at.unwrap_or_default();
         descriptor(client, &options.table, at).await?;
         let snapshot = client.snapshot(&[Snapshot::table_range(&options.table)], at).await?;
-        let written = write_rows(&snapshot, &options.table, format, &mut output).await;
+        let written = write_rows(&snapshot, &options.table, encoder, &mut output).await;
         snapshot.close().await;
         written
     };
     interruptible(export, "interrupted; run the export again").await??;
     output.finish()?;
-    // An import does not read Arrow.
-    if output.is_text { report_omissions(client, &options.table).await } else { Ok(()) }
+    report_omissions(client, &options.table).await
 }
 
 impl Export {
+    /// Returns the format, unless it is text.
+    pub fn columnar(&self) -> Option<Columnar> {
+        if let Format::Columnar(format) = self.format() { Some(format) } else { None }
+    }
+
     fn format(&self) -> Format {
         let extension = self.output.as_ref().and_then(|file| file.extension()?.to_str());
-        match (self, extension) {
-            (Export { json: true, .. }, _) => Format::Json,
-            (Export { csv: true, .. }, _) => Format::Csv,
-            (Export { arrow: true, .. }, _) => Format::ArrowFile,
-            (Export { arrow_stream: true, .. }, _) | (_, Some("arrows")) => Format::ArrowStream,
-            (_, Some("arrow" | "feather")) => Format::ArrowFile,
-            (_, Some("csv")) => Format::Csv,
-            _ => Format::Json,
-        }
+        let columnar = match (self, extension) {
+            (Export { json: true, .. }, _) => return Format::Json,
+            (Export { csv: true, .. }, _) => return Format::Csv,
+            (Export { parquet: true, .. }, _) => Columnar::Parquet,
+            (Export { arrow: true, .. }, _) => Columnar::ArrowFile,
+            (Export { arrow_stream: true, .. }, _) | (_, Some("arrows")) => Columnar::ArrowStream,
+            (_, Some("arrow" | "feather")) => Columnar::ArrowFile,
+            (_, Some("parquet")) => Columnar::Parquet,
+            (_, Some("csv")) => return Format::Csv,
+            _ => return Format::Json,
+        };
+        Format::Columnar(columnar)
     }
 }
 
-async fn write_rows(
+async fn write_rows<E: Encoder>(
     snapshot: &Snapshot,
     name: &str,
-    format: Format,
+    encoder: impl AsyncFnOnce(&Snapshot, Arc<Descriptor>) -> Result<E, Failure>,
     output: &mut Output,
 ) -> Result<(), Failure> {
     let table = snapshot.describe(name).await?;
+    let mut encoder = encoder(snapshot, table.clone()).await?;
     let mut rows = snapshot.rows(&table, &Query::rows([]))?;
-    let mut encoder = Encoder::new(&table, format, &mut output.pending)?;
     let bar = progress_bar("{spinner} {human_pos} rows, {per_sec}");
     while let Some(items) = rows.next_page().await? {
         for item in &items {
-            encoder.push(&table, item, &mut output.pending).map_err(|it| {
+            encoder.push(item.record.value.as_bytes(), &mut output.pending).map_err(|failure| {
                 Failure::other(format!(
                     "{}: {}; run `aspen table check {name}`",
-                    item.key, it.message
+                    item.key, failure.message
                 ))
             })?;
         }
@@ -146,65 +177,19 @@ async fn write_rows(
     encoder.finish(&mut output.pending)
 }
 
-impl Encoder {
-    fn new(table: &Arc<Descriptor>, format: Format, out: &mut Vec<u8>) -> Result<Encoder, Failure> {
-        let batcher = Batcher::new(table.clone(), &[])?;
-        let schema = batcher.schema();
-        Ok(match format {
-            Format::Json => Self::Json,
-            Format::Csv => {
-                let fields = with_version(table);
-                out.extend(csv_header(&fields).as_bytes());
-                Self::Csv(fields)
-            }
-            Format::ArrowFile => Self::ArrowFile(
-                batcher,
-                FileWriter::try_new(vec![], &schema).map_err(Failure::other)?.into(),
-            ),
-            Format::ArrowStream => {
-                let writer = StreamWriter::try_new(vec![], &schema).map_err(Failure::other)?;
-                Self::ArrowStream(batcher, writer.into())
-            }
-        })
-    }
-
-    fn push(&mut self, table: &Descriptor, item: &Item, out: &mut Vec<u8>) -> Result<(), Failure> {
-        let stored = item.record.value.as_bytes();
-        let row = || Row::decode(table, stored).map(versioned);
-        match self {
-            Self::Json => out.extend(format!("{}\n", row()?).as_bytes()),
-            Self::Csv(fields) => out.extend(csv_row(fields, &row()?).as_bytes()),
-            Self::ArrowFile(batcher, writer) => {
-                if let Some(batch) = batcher.push(stored)? {
-                    writer.write(&batch).map_err(Failure::other)?;
-                    out.append(writer.get_mut());
-                }
-            }
-            Self::ArrowStream(batcher, writer) => {
-                if let Some(batch) = batcher.push(stored)? {
-                    writer.write(&batch).map_err(Failure::other)?;
-                    out.append(writer.get_mut());
-                }
-            }
+impl Encoder for TextEncoder {
+    fn push(&mut self, stored: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
+        out.append(&mut self.header);
+        let row = versioned(Row::decode(&self.table, stored)?.with_short_floats());
+        match &self.columns {
+            Some(columns) => out.extend(csv_row(columns, &row).as_bytes()),
+            None => out.extend(format!("{row}\n").as_bytes()),
         }
         Ok(())
     }
 
     fn finish(self, out: &mut Vec<u8>) -> Result<(), Failure> {
-        let rest = match self {
-            Self::Json | Self::Csv(_) => return Ok(()),
-            Self::ArrowFile(mut batcher, mut writer) => batcher
-                .flush()?
-                .iter()
-                .try_for_each(|it| writer.write(it))
-                .and_then(|()| writer.into_inner()),
-            Self::ArrowStream(mut batcher, mut writer) => batcher
-                .flush()?
-                .iter()
-                .try_for_each(|it| writer.write(it))
-                .and_then(|()| writer.into_inner()),
-        };
-        out.extend(rest.map_err(Failure::other)?);
+        out.extend(self.header);
         Ok(())
     }
 }
@@ -226,7 +211,7 @@ impl Output {
             Ok((file.map_err(|error| Failure::at(path, error))?, path.into()))
         };
         if path.is_none() && !is_text && std::io::IsTerminal::is_terminal(&std::io::stdout()) {
-            return Err(Failure::usage("Arrow is a binary format; use --output or a pipe"));
+            return Err(Failure::usage("this is a binary format; use --output or a pipe"));
         }
         let file = path.map(create).transpose()?;
         Ok(Output { needs_notice: is_text && file.is_none(), file, pending: vec![], is_text })

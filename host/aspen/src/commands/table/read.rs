@@ -126,7 +126,11 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
         // One extra row shows whether the limit omits any.
         query.limit = left.checked_add(1);
         let page = client.tables().scan(name, &query, at).await?;
-        let lines = page.rows.iter().take(left).map(|row| format!("{}\n", fields(row.clone())));
+        let lines = page
+            .rows
+            .iter()
+            .take(left)
+            .map(|row| format!("{}\n", fields(row.clone().with_short_floats())));
         if !try_print(lines.collect::<String>().as_bytes())? {
             return Ok(());
         }
