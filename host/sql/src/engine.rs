@@ -3,6 +3,8 @@
 //! A plan normally has one partition: the work is small beside that of fetching the rows, and one
 //! partition gives the same rows in the same order on any machine.
 
+mod cancel;
+
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
@@ -12,7 +14,7 @@ use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{SessionStateBuilder, TaskContext};
 use datafusion::functions_aggregate::all_default_aggregate_functions;
-use datafusion::logical_expr::LogicalPlan;
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use datafusion::physical_expr::OrderingRequirements;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
@@ -26,10 +28,14 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::error::{Result, invalid};
+use self::cancel::{cancelable, canceled};
+use crate::error::Result;
 use crate::scan::access::Reads;
 use crate::scan::exec::NeedsSizes;
 use crate::scan::lookups::connect_joins;
+
+/// The largest `LIMIT`. DataFusion adds and multiplies limits without checking for overflow.
+pub const ROWS_MAX: usize = 1 << 48;
 
 /// The rows in a batch. With rows of the largest size, a column still fits in Arrow's offsets.
 const BATCH_ROWS: usize = 1_024;
@@ -59,6 +65,7 @@ pub struct Engine {
 pub struct Prepared {
     plan: Arc<dyn ExecutionPlan>,
     context: Arc<TaskContext>,
+    running: watch::Receiver<()>,
 }
 
 impl Engine {
@@ -79,7 +86,7 @@ impl Engine {
         let run_unless_canceled = async {
             tokio::select! {
                 biased;
-                _ = running.changed() => Err(invalid("the statement was canceled")),
+                _ = running.changed() => Err(canceled()),
                 done = run => done,
             }
         };
@@ -87,7 +94,7 @@ impl Engine {
     }
 
     pub async fn prepare(&self, plan: &LogicalPlan, joins: Joins) -> Result<Prepared> {
-        let Engine { reads, memory, .. } = self.clone();
+        let Engine { reads, memory, running } = self.clone();
         let mut config = SessionConfig::new()
             .with_batch_size(BATCH_ROWS)
             .with_sort_spill_reservation_bytes(memory / MERGE_MEMORY_DIVISOR)
@@ -115,8 +122,9 @@ impl Engine {
             .with_aggregate_functions(all_default_aggregate_functions())
             .with_physical_optimizer_rules(rules)
             .build();
-        let plan = connect_joins(session.create_physical_plan(plan).await?)?;
-        Ok(Prepared { plan, context: session.task_ctx() })
+        let plan =
+            connect_joins(session.create_physical_plan(&protect_totals(plan.clone())?).await?)?;
+        Ok(Prepared { plan, context: session.task_ctx(), running })
     }
 }
 
@@ -127,16 +135,34 @@ impl Prepared {
     }
 
     pub fn run(self) -> Result<BoxStream<'static, Result<RecordBatch>>> {
-        let Prepared { plan, context } = self;
+        let Prepared { plan, context, running } = self;
         // As in PostgreSQL, the parts of a `UNION ALL` are printed one after the other.
-        if plan.is::<UnionExec>() {
-            let parts = Vec::from_iter(plan.children().into_iter().cloned());
-            let streams =
-                stream::iter(parts).map(move |part| execute_stream(part, context.clone()));
-            return Ok(streams.try_flatten().boxed());
-        }
-        Ok(execute_stream(plan, context)?.boxed())
+        let parts = if plan.is::<UnionExec>() { plan.children() } else { vec![&plan] };
+        let parts = parts.into_iter().map(|part| cancelable(part.clone(), &running));
+        let parts = stream::iter(parts.collect::<Result<Vec<_>>>()?);
+        Ok(parts.map(move |part| execute_stream(part, context.clone())).try_flatten().boxed())
     }
+}
+
+/// Keeps filters above the aggregates that return a row for no input. DataFusion would move a filter
+/// that uses no column, such as `HAVING (SELECT false)`, below them. It moves none below a limit.
+fn protect_totals(plan: LogicalPlan) -> Result<LogicalPlan> {
+    plan.transform_up_with_subqueries(|node| {
+        let rows = match &node {
+            LogicalPlan::Aggregate(aggregate) => match aggregate.group_expr[..] {
+                [] => 1,
+                [Expr::GroupingSet(_)] => ROWS_MAX,
+                _ => return Ok(Transformed::no(node)),
+            },
+            _ => return Ok(Transformed::no(node)),
+        };
+        // A correlated aggregate becomes a join, which a limit would prevent.
+        if !node.all_out_ref_exprs().is_empty() {
+            return Ok(Transformed::no(node));
+        }
+        LogicalPlanBuilder::from(node).limit(0, Some(rows))?.build().map(Transformed::yes)
+    })
+    .data()
 }
 
 fn count_inputs(plan: &LogicalPlan) -> Result<usize> {

@@ -50,9 +50,10 @@ pub fn is_out_of_memory(error: &DataFusionError) -> bool {
     matches!(error.find_root(), DataFusionError::ResourcesExhausted(_))
 }
 
-/// Returns true if an error does not come from DataFusion itself.
-pub fn is_own(error: &DataFusionError) -> bool {
-    matches!(error.find_root(), DataFusionError::External(external) if external.is::<Own>())
+/// Returns true if a request to the cluster has failed.
+pub fn is_from_cluster(error: &DataFusionError) -> bool {
+    let DataFusionError::External(external) = error.find_root() else { return false };
+    external.downcast_ref().is_some_and(|Own(failure)| failure.kind != ErrorKind::InvalidArgument)
 }
 
 /// Returns the failure to report for an error.

@@ -28,7 +28,7 @@ use crate::binder::names::{TableName, fold, is_similar};
 use crate::binder::state::{Catalog, Definition, read_only};
 use crate::binder::{Binding, Bound, bind};
 use crate::engine::{Engine, Joins, Prepared};
-use crate::error::{Result, invalid, is_out_of_memory, is_own, to_failure, unsupported};
+use crate::error::{Result, invalid, is_from_cluster, is_out_of_memory, to_failure, unsupported};
 use crate::output::{Format, Printer};
 use crate::scan::access::Reads;
 use crate::scan::table::{KEYS, Table};
@@ -70,10 +70,26 @@ fn read_script() -> Result<String, Failure> {
 
 /// Returns the tokens of a script, without white space and comments.
 pub fn tokens(script: &str) -> Result<Vec<TokenWithSpan>, Failure> {
-    let tokens = Tokenizer::new(&PostgreSqlDialect {}, script).tokenize_with_location();
-    let mut tokens = tokens.map_err(|error| Failure::usage(format!("syntax error: {error}")))?;
-    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-    Ok(tokens)
+    let all = Tokenizer::new(&PostgreSqlDialect {}, script).tokenize_with_location();
+    let mut kept = vec![];
+    for token in all.map_err(|error| Failure::usage(format!("syntax error: {error}")))? {
+        match &token.token {
+            Token::Whitespace(_) => {}
+            // In `a>=-1`, the sign is not part of the operator (the PostgreSQL manual, 4.1.3).
+            Token::CustomBinaryOperator(symbol)
+                if let Some(operator) = symbol.strip_suffix(['+', '-'])
+                    && operator.len() <= "->>".len()
+                    && operator.chars().all(|letter| "+-*/<>=".contains(letter)) =>
+            {
+                let parts = tokens(&format!("{operator} {}", &symbol[operator.len()..]))?;
+                kept.extend(
+                    parts.into_iter().map(|part| TokenWithSpan::new(part.token, token.span)),
+                );
+            }
+            _ => kept.push(token),
+        }
+    }
+    Ok(kept)
 }
 
 /// Returns the tokens of each statement.
@@ -283,15 +299,16 @@ async fn prepare(
     mut catalog: Catalog,
     engine: &Engine,
 ) -> Result<(Bound, Prepared)> {
+    catalog.engine = Some(engine.clone());
     loop {
         let Binding::Done(bound) = bind(query, &catalog)? else {
             return Err(invalid("a table has changed; run the statement again"));
         };
         match engine.prepare(&bound.plan, Joins::Hash).await {
             Ok(prepared) => return Ok((bound, prepared)),
-            Err(error) if catalog.engine.is_none() && !is_own(&error) => {
+            Err(error) if catalog.joins_subqueries && !is_from_cluster(&error) => {
                 tracing::debug!(%error, "planning again, to run correlated subqueries for each row");
-                catalog.engine = Some(engine.clone());
+                catalog.joins_subqueries = false;
             }
             Err(error) => return Err(error),
         }
@@ -308,8 +325,6 @@ async fn print(
     let mut joins = Joins::Hash;
     let mut batches = prepared.run().map_err(to_failure)?;
     loop {
-        // A plan that reads nothing would never yield to a cancellation.
-        tokio::task::consume_budget().await;
         match batches.try_next().await {
             // The reader of the output may block this thread.
             Ok(Some(batch)) if tokio::task::block_in_place(|| printer.add(&batch))? => {}

@@ -1,5 +1,6 @@
 //! Expressions. Most of PostgreSQL's special syntax stands for a call of a function.
 
+use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::expr::SetQuantifier;
 use datafusion::logical_expr::{Expr, Operator, lit};
 use sqlparser::ast::{
@@ -18,9 +19,22 @@ use crate::functions::typed::Typed;
 use crate::functions::{arrays, call};
 use crate::value::types::Type;
 
+/// The most parts of an expression. `COALESCE`, `BETWEEN` and others repeat an operand, so nesting
+/// them doubles the size each time.
+const NODES_MAX: usize = 100_000;
+
 impl Binder<'_> {
     pub fn expression(&mut self, expr: &ast::Expr) -> Result<Typed> {
-        self.nested(|binder| binder.any_expression(expr))
+        let value = self.nested(|binder| binder.any_expression(expr))?;
+        let mut nodes = 0;
+        let is_too_large = value.expr.exists(|_| {
+            nodes += 1;
+            Ok(nodes > NODES_MAX)
+        })?;
+        if is_too_large {
+            return Err(invalid(format!("an expression has more than {NODES_MAX} parts")));
+        }
+        Ok(value)
     }
 
     pub fn expressions<'e>(
@@ -216,6 +230,10 @@ impl Binder<'_> {
         right: &ast::Expr,
     ) -> Result<Typed> {
         let symbol = op.to_string();
+        // The parser gives `~` a lower precedence than `||`, but PostgreSQL the same.
+        if symbol.contains('~') && matches!(right, ast::Expr::BinaryOp { .. }) {
+            return Err(invalid(format!("{symbol} {right} is ambiguous; add parentheses")));
+        }
         Ok(Typed::boolean(match op {
             BinaryOperator::And => self.condition(left)?.and(self.condition(right)?),
             BinaryOperator::Or => self.condition(left)?.or(self.condition(right)?),

@@ -14,6 +14,7 @@ use sqlparser::ast::{
 
 use super::function::function_name;
 use super::names::{TableName, fold, is_similar, parts};
+use super::per_row::{is_selection, is_total};
 use super::relation::{Column, Relation, as_subquery, extend, filter, unnest, used_columns};
 use super::state::Binder;
 use crate::error::{Result, invalid, unsupported};
@@ -141,9 +142,14 @@ impl Binder<'_> {
         if relation.plan.all_out_ref_exprs().is_empty() {
             return Ok(Item::Independent(relation));
         }
-        let Some(rows) = self.within(left, |binder| binder.per_row(&relation))? else {
-            return Ok(Item::Lateral(relation));
-        };
+        let rows = self.within(left, |binder| {
+            let runs_per_row = binder.runs_per_row(
+                &relation.plan,
+                is_selection(&relation.plan) || is_total(&relation.plan),
+            );
+            runs_per_row.then(|| binder.per_row(&relation)).transpose()
+        })?;
+        let Some(rows) = rows else { return Ok(Item::Lateral(relation)) };
         let mut arrays = vec![];
         for (array, column) in rows.into_iter().zip(&mut relation.columns) {
             let name = self.names.fresh(&column.name);

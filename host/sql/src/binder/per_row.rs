@@ -1,7 +1,7 @@
 //! Runs a correlated subquery once for each distinct row of the outer query, as PostgreSQL does.
 //!
-//! This is far slower than a join, so it is used only if DataFusion cannot make one. The subquery
-//! becomes a function from the outer columns to its rows.
+//! The subquery becomes a function from the outer columns to its rows. This is far slower than a
+//! join, but DataFusion turns only the simplest subqueries into joins correctly.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::value::types::Type;
 const VALUES_MAX: usize = 1_000_000;
 
 struct Subplan {
-    engine: Engine,
+    engine: Option<Engine>,
     plan: LogicalPlan,
     /// The references to outer columns.
     parameters: Vec<Typed>,
@@ -38,16 +38,25 @@ struct Cache {
 }
 
 impl Binder<'_> {
-    /// Returns an array for each column of a subquery of the innermost scope. Returns `None` if the
-    /// subquery is left to DataFusion.
-    pub fn per_row(&self, relation: &Relation) -> Result<Option<Vec<Typed>>> {
-        let references = relation.plan.all_out_ref_exprs();
-        let Some(engine) = self.catalog.engine.clone().filter(|_| !references.is_empty()) else {
-            return Ok(None);
+    /// Returns true if a subquery of the innermost scope must run for each row. `is_joinable` is
+    /// true if it has a shape that DataFusion can join with.
+    pub fn runs_per_row(&self, plan: &LogicalPlan, is_joinable: bool) -> bool {
+        let references = plan.all_out_ref_exprs();
+        if references.is_empty() {
+            return false;
+        }
+        let is_adjacent = |reference| {
+            self.referenced(reference).is_some_and(|column| !column.expr.contains_outer())
         };
+        !(self.catalog.joins_subqueries && is_joinable && references.iter().all(is_adjacent))
+    }
+
+    /// Returns an array for each column of a correlated subquery of the innermost scope.
+    pub fn per_row(&self, relation: &Relation) -> Result<Vec<Typed>> {
+        let engine = self.catalog.engine.clone();
         let mut parameters = vec![];
         let mut arguments = vec![];
-        for reference in references {
+        for reference in relation.plan.all_out_ref_exprs() {
             let argument = self.referenced(&reference);
             let argument =
                 argument.ok_or_else(|| unsupported("this reference to an outer query"))?;
@@ -66,7 +75,31 @@ impl Binder<'_> {
             let name = self.names.fresh("subquery");
             arrays.push(apply_to_nulls(&name, arguments.clone(), ty.array(), column)?);
         }
-        Ok(Some(arrays))
+        Ok(arrays)
+    }
+}
+
+/// Returns true if a plan refers to an outer query only in its own `WHERE` clause, and does nothing
+/// with the selected rows but compute columns.
+pub fn is_selection(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Projection(projection) => {
+            !plan.contains_outer_reference() && is_selection(&projection.input)
+        }
+        LogicalPlan::Filter(filter) => is_selection(&filter.input),
+        _ => plan.all_out_ref_exprs().is_empty(),
+    }
+}
+
+/// Returns true if a plan aggregates a selection, without `GROUP BY` and `HAVING`.
+pub fn is_total(plan: &LogicalPlan) -> bool {
+    match plan {
+        _ if plan.contains_outer_reference() => false,
+        LogicalPlan::Projection(projection) => is_total(&projection.input),
+        LogicalPlan::Aggregate(aggregate) => {
+            aggregate.group_expr.is_empty() && is_selection(&aggregate.input)
+        }
+        _ => false,
     }
 }
 
@@ -105,7 +138,9 @@ impl Subplan {
             .transform_up(|node| node.map_expressions(|expr| expr.transform_up(substitute)));
 
         let mut columns = vec![vec![]; self.types.len()];
-        self.engine.run_blocking(&plan.data()?, |batch| {
+        let engine =
+            self.engine.as_ref().ok_or_else(|| invalid("the statement has no snapshot"))?;
+        engine.run_blocking(&plan.data()?, |batch| {
             for ((column, array), ty) in columns.iter_mut().zip(batch.columns()).zip(&self.types) {
                 column.extend((0..array.len()).map(|row| Datum::read(array, row, ty)));
                 if column.len() * self.types.len() > VALUES_MAX {

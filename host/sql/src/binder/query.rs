@@ -12,6 +12,7 @@ use super::names::{TableName, fold};
 use super::relation::{Column, Relation};
 use super::select::sort;
 use super::state::{Binder, Common, Definition, read_only};
+use crate::engine::ROWS_MAX;
 use crate::error::{Result, invalid, unsupported};
 use crate::value::datum::Datum;
 use crate::value::types::Type;
@@ -161,11 +162,9 @@ impl Binder<'_> {
     }
 
     fn row_count(&mut self, expr: Option<&ast::Expr>) -> Result<Option<usize>> {
-        /// DataFusion adds and multiplies limits without checking for overflow.
-        const ROWS_MAX: i64 = 1 << 48;
         let Some(expr) = expr else { return Ok(None) };
         match self.within(&[], |binder| binder.expression(expr))?.cast(&Type::BigInt)?.value() {
-            Some(Datum::Integer(count @ 0..)) => Ok(Some(count.min(ROWS_MAX) as usize)),
+            Some(Datum::Integer(count @ 0..)) => Ok(Some(ROWS_MAX.min(count as usize))),
             Some(Datum::Null) => Ok(None),
             _ => Err(invalid("LIMIT and OFFSET must be constants, and not negative")),
         }

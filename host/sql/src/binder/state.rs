@@ -30,13 +30,21 @@ pub struct Catalog {
     pub views: Vec<Arc<Definition>>,
     /// The start of the statement, in microseconds since 1970.
     pub now: i64,
-    /// If set, it runs each correlated subquery for each row, instead of joining with it.
+    /// Runs subqueries for each row. It is `None` until all tables are known.
     pub engine: Option<Engine>,
+    /// False if DataFusion has failed to turn a correlated subquery into a join.
+    pub joins_subqueries: bool,
 }
 
 impl Catalog {
     pub fn new(views: Vec<Arc<Definition>>) -> Catalog {
-        Catalog { tables: vec![], views, now: now().get() as i64 * 1_000, engine: None }
+        Catalog {
+            tables: vec![],
+            views,
+            now: now().get() as i64 * 1_000,
+            engine: None,
+            joins_subqueries: true,
+        }
     }
 }
 

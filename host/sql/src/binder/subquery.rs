@@ -12,11 +12,11 @@ use datafusion::logical_expr::{
 };
 use sqlparser::ast::Query;
 
+use super::per_row::{is_selection, is_total};
 use super::relation::{Column, Grouping, Relation, as_subquery, project};
 use super::state::Binder;
 use crate::error::{Result, invalid, unsupported};
 use crate::functions::arrays::quantified;
-use crate::functions::call;
 use crate::functions::compare::{coalesce, operands};
 use crate::functions::typed::{Typed, apply};
 use crate::value::datum::Datum;
@@ -24,39 +24,38 @@ use crate::value::types::Type;
 
 impl Binder<'_> {
     pub fn exists(&mut self, query: &Query, negated: bool) -> Result<Typed> {
-        let relation = self.subquery(query)?;
-        if self.catalog.engine.is_some() {
-            let first =
-                LogicalPlanBuilder::from(relation.plan.clone()).limit(0, Some(1))?.build()?;
-            let found = vec![Column::new("found", Typed::boolean(lit(true)))];
-            if let Some(rows) = self.per_row(&Relation::project(first, found, &self.names)?)? {
-                let is_found =
-                    call("[]", vec![rows[0].clone(), Typed::constant(1, Type::Integer)?])?;
-                return Ok(Typed::boolean(match negated {
-                    true => is_found.expr.is_null(),
-                    false => is_found.expr.is_not_null(),
-                }));
-            }
+        let mut plan = self.subquery(query)?.plan;
+        if let Some((rows, _)) = without_limit_of_one(&plan)? {
+            plan = rows;
         }
-        Ok(Typed::boolean(Expr::Exists(Exists::new(as_subquery(relation.plan), negated))))
+        if !self.runs_per_row(&plan, is_selection(&plan)) {
+            return Ok(Typed::boolean(Expr::Exists(Exists::new(as_subquery(plan), negated))));
+        }
+        let first = LogicalPlanBuilder::from(plan).limit(0, Some(1))?.build()?;
+        let found = vec![Column::new("found", Typed::boolean(lit(true)))];
+        let rows = self.per_row(&Relation::project(first, found, &self.names)?)?.swap_remove(0);
+        let found = only_element(rows)?.expr;
+        Ok(Typed::boolean(if negated { found.is_null() } else { found.is_not_null() }))
     }
 
     /// Binds a subquery that returns at most one value.
     pub fn scalar_subquery(&mut self, query: &Query) -> Result<Typed> {
         let relation = self.single_column(query)?;
-        if let Some(mut rows) = self.per_row(&relation)? {
-            return only_element(rows.swap_remove(0));
+        let Typed { expr, ty } = relation.columns[0].value.clone();
+        let plan = &relation.plan;
+        if !self.runs_per_row(plan, is_total(plan)) {
+            return Ok(Typed::new(Expr::ScalarSubquery(as_subquery(relation.plan)), ty));
         }
-        let value = relation.columns[0].value.clone();
-        let plan = relation.plan;
-        if plan.all_out_ref_exprs().is_empty() || is_one_group(&plan) {
-            return Ok(Typed::new(Expr::ScalarSubquery(as_subquery(plan)), value.ty));
+        // DataFusion can join with a scalar subquery only if that is an aggregate.
+        if let Some((rows, order)) = without_limit_of_one(plan)?
+            && !self.runs_per_row(plan, is_selection(&rows) && !plan.contains_outer_reference())
+        {
+            return self.aggregated(rows, first_value(source_of(plan), order), ty);
         }
-        // DataFusion can join with a correlated subquery only if that is an aggregate.
-        if let Some((input, order)) = without_limit_of_one(&plan)? {
-            return self.aggregated(input, first_value(source_of(&plan), order), value.ty);
+        if !self.runs_per_row(plan, is_selection(plan)) {
+            return only_element(self.aggregated(relation.plan, array_agg(expr), ty.array())?);
         }
-        only_element(self.aggregated(plan, array_agg(value.expr), value.ty.array())?)
+        only_element(self.per_row(&relation)?.swap_remove(0))
     }
 
     /// Binds `ARRAY(SELECT ...)`.
@@ -66,16 +65,16 @@ impl Binder<'_> {
         if matches!(value.ty, Type::Array(_)) {
             return Err(unsupported("an array of several dimensions"));
         }
-        if let Some(mut rows) = self.per_row(&relation)? {
-            return Ok(rows.swap_remove(0));
-        }
-        let mut plan = relation.plan;
+        let mut plan = relation.plan.clone();
         let mut call = array_agg(value.expr);
         if let LogicalPlan::Projection(projection) = &plan
             && let LogicalPlan::Sort(Sort { expr, input, .. }) = &*projection.input
         {
             call = array_agg(source_of(&plan)).order_by(expr.clone()).build()?;
             plan = LogicalPlan::clone(input);
+        }
+        if self.runs_per_row(&relation.plan, is_selection(&plan) && !call.contains_outer()) {
+            return Ok(self.per_row(&relation)?.swap_remove(0));
         }
         let ty = value.ty.array();
         let empty = Typed::constant(Datum::Array(vec![]), ty.clone())?;
@@ -102,10 +101,12 @@ impl Binder<'_> {
             right.push(Column::new(column.name, other.comparable()?));
         }
         let relation = Relation::project(plan, right, &self.names)?;
-        if let [value] = &left[..]
-            && let Some(mut rows) = self.per_row(&relation)?
-        {
-            return quantified(value.clone(), operator, quantifier, rows.swap_remove(0));
+        if self.runs_per_row(&relation.plan, is_selection(&relation.plan)) {
+            let [value] = &left[..] else {
+                return Err(unsupported("a comparison of rows with this correlated subquery"));
+            };
+            let rows = self.per_row(&relation)?.swap_remove(0);
+            return quantified(value.clone(), operator, quantifier, rows);
         }
         let subquery = as_subquery(relation.plan);
         let mut left = Vec::from_iter(left.into_iter().map(|value| value.expr));
@@ -147,18 +148,6 @@ fn only_element(rows: Typed) -> Result<Typed> {
         [_, _, ..] => Err(invalid("a subquery that is used as a value has several rows")),
         rows => Ok(rows.first().cloned().into()),
     })
-}
-
-/// Returns true if a plan aggregates without `GROUP BY`.
-fn is_one_group(plan: &LogicalPlan) -> bool {
-    match plan {
-        LogicalPlan::Projection(projection) => is_one_group(&projection.input),
-        LogicalPlan::Filter(filter) => {
-            matches!(*filter.input, LogicalPlan::Aggregate(_)) && is_one_group(&filter.input)
-        }
-        LogicalPlan::Aggregate(aggregate) => aggregate.group_expr.is_empty(),
-        _ => false,
-    }
 }
 
 type Ordered = (LogicalPlan, Vec<SortExpr>);

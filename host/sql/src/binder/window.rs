@@ -21,6 +21,9 @@ use crate::value::datum::Datum;
 use crate::value::time::Interval;
 use crate::value::types::Type;
 
+/// An offset of `RANGE` below this cannot overflow a timestamp.
+const OFFSET_MICROS_MAX: i64 = 1 << 62;
+
 #[derive(Clone)]
 pub struct Window {
     pub partition: Vec<Expr>,
@@ -75,7 +78,15 @@ impl Binder<'_> {
         let mut values = vec![];
         let mut order = vec![];
         for item in &spec.order_by {
-            let value = self.expression(&item.expr)?;
+            let mut value = self.expression(&item.expr)?;
+            // If an offset overflowed an integer, DataFusion would extend the frame to the nulls.
+            let is_range = spec
+                .window_frame
+                .as_ref()
+                .is_some_and(|frame| frame.units == ast::WindowFrameUnits::Range);
+            if is_range && value.ty.is_integer() {
+                value = value.cast(&Type::Numeric(0))?;
+            }
             if value.value().is_none() {
                 order.push(sort_key(value.clone(), item)?);
             }
@@ -215,10 +226,9 @@ fn has_offset(bound: &ast::WindowFrameBound) -> bool {
 fn range_offset(offset: Typed, key: &Type) -> Result<ScalarValue> {
     let offset = offset.resolved_as(if key.is_instant() { &Type::Interval } else { key })?;
     match (offset.value(), key) {
-        (Some(Datum::Integer(distance @ 0..)), Type::Integer | Type::BigInt) => Ok(distance.into()),
         (Some(Datum::Interval(interval @ Interval { months: 0, .. })), _)
             if key.is_instant()
-                && let Ok(micros @ 0..) = i64::try_from(interval.length()) =>
+                && let Ok(micros @ 0..OFFSET_MICROS_MAX) = i64::try_from(interval.length()) =>
         {
             Ok(micros.into())
         }

@@ -2,13 +2,15 @@
 //!
 //! An import then applies the same rules to all formats. Guarantees that no digit is lost.
 
+use std::collections::HashSet;
+
 use aspen_client::tables::{FieldValue, Type};
 use aspen_tables::scalar::Uuid;
 use data_encoding::HEXLOWER;
 use datafusion::arrow::array::{Array, AsArray, make_array};
 use datafusion::arrow::datatypes::{DataType, Float32Type, Float64Type};
 use datafusion::arrow::error::ArrowError;
-use datafusion::arrow::util::display::array_value_to_string;
+use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::common::ScalarValue;
 
 /// Returns the text of a value for a field of the type `ty`, or `None` for null.
@@ -22,6 +24,12 @@ pub fn cell(array: &dyn Array, row: usize, ty: &Type) -> Result<Option<String>, 
     })
 }
 
+/// Formats a value as Arrow does. By default, Arrow would return an error message as the text.
+fn display(array: &dyn Array, row: usize) -> Result<String, ArrowError> {
+    let options = FormatOptions::new().with_display_error(false);
+    ArrayFormatter::try_new(array, &options)?.value(row).try_to_string()
+}
+
 fn is_variant(ty: &Type) -> bool {
     matches!(ty.required(), Type::Variant(_))
 }
@@ -31,10 +39,10 @@ fn value(array: &dyn Array, row: usize, ty: &Type) -> Result<FieldValue, ArrowEr
         return Ok(FieldValue::Null);
     }
     let ty = ty.required();
-    let text = || array_value_to_string(array, row);
+    let text = || display(array, row);
     Ok(match array.data_type() {
         _ if let Some(dictionary) = array.as_any_dictionary_opt() => {
-            let key = array_value_to_string(dictionary.keys(), row)?;
+            let key = display(dictionary.keys(), row)?;
             value(dictionary.values(), key.parse().unwrap_or_default(), ty)?
         }
         DataType::Boolean => array.as_boolean().value(row).into(),
@@ -61,7 +69,7 @@ fn value(array: &dyn Array, row: usize, ty: &Type) -> Result<FieldValue, ArrowEr
             // The value is in UTC. The offset of its zone may have seconds, which the text omits.
             let in_utc = DataType::Timestamp(*unit, Some("+00:00".into()));
             let data = array.slice(row, 1).into_data().into_builder().data_type(in_utc).build()?;
-            array_value_to_string(&make_array(data), 0)?.into()
+            display(&make_array(data), 0)?.into()
         }
         DataType::List(_) => list(&array.as_list::<i32>().value(row), ty)?,
         DataType::LargeList(_) => list(&array.as_list::<i64>().value(row), ty)?,
@@ -71,8 +79,11 @@ fn value(array: &dyn Array, row: usize, ty: &Type) -> Result<FieldValue, ArrowEr
             let element = if let Type::Map(element) = ty { element } else { ty };
             let mut members = vec![];
             for at in 0..entries.len() {
-                let name = array_value_to_string(entries.column(0), at)?;
+                let name = display(entries.column(0), at)?;
                 members.push((name, value(entries.column(1), at, element)?));
+            }
+            if HashSet::<&String>::from_iter(members.iter().map(|it| &it.0)).len() < members.len() {
+                return Err(ArrowError::ParseError("a map has a key twice".into()));
             }
             FieldValue::Map(members)
         }

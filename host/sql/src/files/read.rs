@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, Read};
 use std::path::Path;
+use std::sync::Arc;
 
 use aspen::commands::common::rows::open;
 use aspen::commands::table::descriptor;
@@ -13,9 +14,11 @@ use aspen_client::{Client, ReadAt};
 use aspen_core::panic::contain;
 use aspen_import::{Columnar, CsvOptions, Mapping, ReadRows, Reader};
 use datafusion::arrow::array::{RecordBatch, RecordBatchReader};
+use datafusion::arrow::datatypes::{DataType, Schema, TimeUnit};
 use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::ipc::reader::{FileReader, StreamReader};
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use parquet::basic::Type as PhysicalType;
 
 use super::cells::cell;
 
@@ -60,7 +63,7 @@ fn batches(
     let mut metadata = None;
     let batches: Box<dyn RecordBatchReader> = match format {
         Columnar::Parquet => {
-            let builder = ParquetRecordBatchReaderBuilder::try_new(File::open(path)?)?;
+            let builder = parquet_reader(path)?;
             // The reader's own schema lacks it.
             metadata = Some(builder.schema().metadata().clone());
             Box::new(builder.build()?)
@@ -71,6 +74,30 @@ fn batches(
     let metadata = metadata.unwrap_or_else(|| batches.schema().metadata().clone());
     let origin = metadata.get("aspen.table").cloned().zip(metadata.get("aspen.version").cloned());
     Ok((batches, origin))
+}
+
+/// Opens Parquet. The INT96 timestamps of Spark and Hive are read as microseconds, because the
+/// default of nanoseconds wraps around outside the years 1677 to 2262.
+fn parquet_reader(path: &Path) -> Result<ParquetRecordBatchReaderBuilder<File>, ArrowError> {
+    let inferred = ParquetRecordBatchReaderBuilder::try_new(File::open(path)?)?;
+    let mut fields = inferred.schema().fields().to_vec();
+    for (at, column) in inferred.parquet_schema().columns().iter().enumerate() {
+        if column.physical_type() != PhysicalType::INT96 {
+            continue;
+        }
+        let field = &mut fields[inferred.parquet_schema().get_column_root_idx(at)];
+        let DataType::Timestamp(_, zone) = field.data_type() else {
+            return Err(ArrowError::NotYetImplemented(format!("INT96 within {}", field.name())));
+        };
+        let ty = DataType::Timestamp(TimeUnit::Microsecond, zone.clone());
+        *field = Arc::new(field.as_ref().clone().with_data_type(ty));
+    }
+    if fields[..] == inferred.schema().fields()[..] {
+        return Ok(inferred);
+    }
+    let schema = Schema::new_with_metadata(fields, inferred.schema().metadata().clone());
+    let options = ArrowReaderOptions::new().with_schema(Arc::new(schema));
+    Ok(ParquetRecordBatchReaderBuilder::try_new_with_options(File::open(path)?, options)?)
 }
 
 /// Calls a decoder, which may panic on a corrupt file.

@@ -17,9 +17,9 @@ use super::call::Call;
 use super::compare::sort_key;
 use super::frames::{Moving, Statistic};
 use super::math;
-use super::typed::{Typed, apply};
+use super::typed::{Typed, apply, apply_to_nulls};
 use crate::error::{Result, invalid, unsupported};
-use crate::value::datum::{Datum, ordered_bits};
+use crate::value::datum::{Datum, join, ordered_bits};
 use crate::value::numeric::Numeric;
 use crate::value::time::Interval;
 use crate::value::types::NUMERIC;
@@ -84,13 +84,20 @@ pub fn bind(call: &Call<'_>, rows: &mut dyn Rows) -> Result<Typed> {
             let root = Call { name: "sqrt", arguments: vec![variance] };
             math::bind(&root).unwrap_or_else(|| Err(root.undefined()))
         }
-        ("corr" | "covar_pop" | "covar_samp", _) if !rows.is_moving() => {
-            let function = match call.name {
-                "corr" => corr_udaf(),
-                "covar_pop" => covar_pop_udaf(),
-                _ => covar_samp_udaf(),
-            };
+        ("covar_pop" | "covar_samp", _) if !rows.is_moving() => {
+            let function =
+                if call.name == "covar_pop" { covar_pop_udaf() } else { covar_samp_udaf() };
             canonical(rows.aggregate(function, call.coerced(&[Double, Double])?, Double)?, Double)
+        }
+        ("corr", _) if !rows.is_moving() => {
+            let arguments = call.coerced(&[Double, Double])?;
+            let correlation = rows.aggregate(corr_udaf(), arguments.clone(), Double)?;
+            let covariance = rows.aggregate(covar_pop_udaf(), arguments, Double)?;
+            // DataFusion returns null for some correlations that are NaN.
+            apply_to_nulls("corr", vec![correlation, covariance], Double, |values| {
+                let is_nan = matches!(values[1], Datum::Float(number) if number.is_nan());
+                Ok(values[usize::from(is_nan)].clone())
+            })
         }
         ("percentile_cont", [_, value]) => {
             let ty = if value.ty == Type::Interval { Type::Interval } else { Double };
@@ -184,7 +191,7 @@ fn string_agg(arguments: Vec<Typed>, rows: &mut dyn Rows) -> Result<Typed> {
     };
     apply("string_agg", vec![collect(&arguments[0], rows)?, delimiter], Text, |values| {
         let texts = Vec::from_iter(present(&values[0]).into_iter().map(Datum::text));
-        Ok((!texts.is_empty()).then(|| texts.join(values[1].text())).into())
+        Ok((!texts.is_empty()).then_some(join(&texts, values[1].text())?).into())
     })
 }
 
@@ -196,7 +203,12 @@ fn variance(value: &Typed, is_population: bool, rows: &mut dyn Rows) -> Result<T
             (false, true) => var_pop_udaf(),
             (false, false) => var_samp_udaf(),
         };
-        return canonical(rows.aggregate(function, vec![value.clone()], Double)?, Double);
+        let variance = rows.aggregate(function, vec![value.clone()], Double)?;
+        // DataFusion's variance of one value is zero, even if that value is not finite.
+        let both = vec![variance, sum(&value.clone().cast(&Double)?, rows)?];
+        return apply("variance", both, Double, |values| {
+            Ok(if values[1].float().is_finite() { values[0].float() } else { f64::NAN }.into())
+        });
     }
     let value = value.clone().cast(&Type::Numeric(value.ty.scale()))?;
     let square = binary("*", value.clone(), value.clone())?;

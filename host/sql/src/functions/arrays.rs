@@ -11,7 +11,7 @@ use super::cast::{check_printable, unify};
 use super::compare::sort_key;
 use super::typed::{Typed, apply, apply_to_nulls};
 use crate::error::{Result, invalid, unsupported};
-use crate::value::datum::Datum;
+use crate::value::datum::{Datum, join};
 use crate::value::print;
 use crate::value::time::Interval;
 use crate::value::types::Type::{
@@ -49,7 +49,7 @@ pub(super) fn bind(call: &Call<'_>) -> Option<Result<Typed>> {
             check_printable(ty).and(call.to(&[(*ty).clone(), Text], Text, move |values| {
                 let present = values[0].elements().iter().filter(|value| !value.is_null());
                 let texts = Vec::from_iter(present.map(|value| print::output(value, &element)));
-                Ok(texts.join(values[1].text()).into())
+                Ok(join(&texts, values[1].text())?.into())
             }))
         }
         ("string_to_array", _) => string_to_array(call),

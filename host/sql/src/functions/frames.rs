@@ -56,7 +56,8 @@ impl AggregateUDFImpl for Moving {
 }
 
 /// A function that receives the rows of a window in their order. To save a sort, DataFusion would
-/// reverse them. That reverses an array, and makes a growing frame of floats a shrinking one.
+/// reverse them. That reverses an array, and makes a growing frame of floats a shrinking one. See
+/// `findings/datafusion-second-window-changes-the-first.sh`.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Forward(pub Arc<AggregateUDF>);
 

@@ -3,7 +3,7 @@
 //! As in PostgreSQL, most take an integer as `double precision`. Roots, logarithms and fractional
 //! powers of a `numeric` are computed as floats, and keep 15 significant digits.
 
-use std::f64::consts::PI;
+use std::f64::consts::{LN_10, PI};
 
 use bigdecimal::{BigDecimal, One, RoundingMode};
 
@@ -58,7 +58,10 @@ pub(super) fn bind(call: &Call<'_>) -> Option<Result<Typed>> {
         ("ln", [_]) if is_numeric => {
             apply("ln", arguments, NUMERIC, |values| inexact(logarithm(values[0].numeric())))
         }
-        ("sqrt" | "exp" | "log" | "log10", [_]) if is_numeric => {
+        ("log" | "log10", [_]) if is_numeric => apply("log", arguments, NUMERIC, |values| {
+            inexact(logarithm(values[0].numeric()) / LN_10)
+        }),
+        ("sqrt" | "exp", [_]) if is_numeric => {
             let function = of_float(call.name)?;
             apply(call.name, arguments, NUMERIC, move |values| {
                 inexact(function(values[0].numeric().to_float()))
@@ -164,6 +167,9 @@ fn power(values: &[Datum]) -> Result<Datum> {
             let base = base.to_big();
             let power = (0..count).fold(BigDecimal::one(), |power, _| power * &base);
             Ok(Numeric::from_big(&power)?.into())
+        }
+        _ if (base.to_float() - 1.0).abs() < 0.5 => {
+            inexact((logarithm(base) * exponent.to_float()).exp())
         }
         _ => inexact(base.to_float().powf(exponent.to_float())),
     }

@@ -92,10 +92,6 @@ fn replace(cache: &Cache, values: &[Datum]) -> Result<Datum> {
     let flags = values.get(3).map_or("", Datum::text);
     let is_global = flags.contains('g');
     let pattern = cache.get(posix(values[1].text(), &flags.replace('g', ""), Purpose::Extract)?)?;
-    // PostgreSQL also replaces an empty match that follows another match.
-    if is_global && pattern.regex.is_match("") {
-        return Err(unsupported("replacing all matches of a pattern that matches ''"));
-    }
     let replacement = replacement(values[2].text());
     let mut replaced = String::new();
     let mut end = 0;
@@ -104,6 +100,11 @@ fn replace(cache: &Cache, values: &[Datum]) -> Result<Datum> {
         found.expand(&replacement, &mut replaced);
         check_size(replaced.len())?;
         end = found.get_match().end();
+        // PostgreSQL would also replace an empty match that follows this one.
+        let is_empty_next = pattern.regex.find_at(text, end).is_some_and(|next| next.end() == end);
+        if is_global && is_empty_next && !found.get_match().is_empty() {
+            return Err(unsupported("replacing all matches of a pattern that matches ''"));
+        }
     }
     Ok((replaced + &text[end..]).into())
 }
@@ -120,6 +121,11 @@ fn compile(source: &str) -> Result<Regex> {
 fn like(call: &Call<'_>) -> Result<Typed> {
     let mut arguments = call.coerced(&[Text, Text, Text][..call.arguments.len().clamp(2, 3)])?;
     if call.name == "~~*" {
+        let is_symbol =
+            |escape: Datum| escape.is_null() || !escape.text().contains(char::is_alphabetic);
+        if arguments.get(2).is_some_and(|escape| !escape.value().is_some_and(is_symbol)) {
+            return Err(unsupported("a letter or a column as the escape of ILIKE"));
+        }
         for argument in &mut arguments[..2] {
             *argument = lower_case(&Call { name: "lower", arguments: vec![argument.clone()] })?;
         }
@@ -241,6 +247,10 @@ fn posix(pattern: &str, flags: &str, purpose: Purpose) -> Result<String> {
             }
             _ if is_in_brackets => source.push(letter),
             '(' if after.starts_with('?') && !after.starts_with("?:") => return refuse("(?"),
+            '{' if !after.split('}').next().is_some_and(is_bound) => return refuse("{"),
+            ')' if purpose == Purpose::Extract && after.starts_with(['*', '+', '?', '{']) => {
+                return refuse("a group with a quantifier");
+            }
             '|' if purpose == Purpose::Extract => return refuse("an alternative"),
             '*' | '+' | '?' | '}' if purpose == Purpose::Extract && after.starts_with('?') => {
                 return refuse("a non-greedy quantifier");
@@ -250,6 +260,12 @@ fn posix(pattern: &str, flags: &str, purpose: Purpose) -> Result<String> {
         rest = &rest[length..];
     }
     Ok(source)
+}
+
+/// Returns true for the inside of a quantifier such as `{2,5}`.
+fn is_bound(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_digit())
+        && text.chars().all(|letter| letter.is_ascii_digit() || letter == ',')
 }
 
 /// Returns the groups of a match, or else the whole match.

@@ -6,7 +6,7 @@ use super::call::Call;
 use super::cast::check_printable;
 use super::typed::{Typed, apply, apply_to_nulls};
 use crate::error::{Result, invalid, unsupported};
-use crate::value::datum::{Datum, check_size};
+use crate::value::datum::{Datum, check_size, join};
 use crate::value::print;
 use crate::value::types::Type::{self, Boolean, Bytea, Integer, Text, Unknown};
 
@@ -18,7 +18,7 @@ pub(super) fn bind(call: &Call<'_>) -> Option<Result<Typed>> {
             })
         }
         ("||", [Type::Json, _] | [_, Type::Json]) => Err(call.undefined()),
-        ("||", [Text | Unknown, _] | [_, Text | Unknown]) => join(call),
+        ("||", [Text | Unknown, _] | [_, Text | Unknown]) => append(call),
         ("concat", [_, ..]) | ("concat_ws", [Text | Unknown, _, ..]) => concat(call),
         ("length" | "octet_length", [Bytea]) => {
             call.to(&[Bytea], Integer, |values| Ok(values[0].bytes().len().into()))
@@ -33,6 +33,8 @@ pub(super) fn bind(call: &Call<'_>) -> Option<Result<Typed>> {
         ("upper", _) => map(call, |text| text.chars().map(upper).collect()),
         ("initcap", _) => map(call, initcap),
         ("reverse", _) => map(call, |text| text.chars().rev().collect()),
+        // This is the form with a pattern of `SIMILAR TO`.
+        ("substring", [_, Unknown, Unknown]) => Err(call.undefined()),
         ("substring" | "substr", _) => call.to_some(2, &[Text, Integer, Integer], Text, substring),
         ("left", _) => call.to(&[Text, Integer], Text, |values| {
             Ok(values[0].text().chars().take(kept(values)).collect::<String>().into())
@@ -87,7 +89,7 @@ fn map(call: &Call<'_>, function: fn(&str) -> String) -> Result<Typed> {
     call.to(&[Text], Text, move |values| Ok(function(values[0].text()).into()))
 }
 
-fn join(call: &Call<'_>) -> Result<Typed> {
+fn append(call: &Call<'_>) -> Result<Typed> {
     let texts = call.arguments.iter().map(|argument| argument.clone().cast(&Text));
     apply("||", texts.collect::<Result<_>>()?, Text, |values| {
         Ok([values[0].text(), values[1].text()].concat().into())
@@ -106,9 +108,8 @@ fn concat(call: &Call<'_>) -> Result<Typed> {
         };
         let parts = values.iter().zip(&types).skip(has_separator.into());
         let present = parts.filter(|(value, _)| !value.is_null());
-        Ok(Vec::from_iter(present.map(|(value, ty)| print::output(value, ty)))
-            .join(separator)
-            .into())
+        let texts = Vec::from_iter(present.map(|(value, ty)| print::output(value, ty)));
+        Ok(join(&texts, separator)?.into())
     })
 }
 

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use aspen_client::tables::{Descriptor, FieldValue, Index, IndexKind, Query, RowCursor};
 use aspen_client::{Error, ErrorKind, Item, KeyRange, Snapshot};
-use aspen_core::limits::KEY_BYTES_MAX;
 use aspen_tables::layout::{self, TABLE_PREFIX};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -330,18 +329,15 @@ fn row_pages(cursor: RowCursor) -> BoxStream<'static, Result<Vec<Item>, Error>> 
 /// Scans the selected keys that do not belong to tables.
 fn key_pages(snapshot: &Snapshot, query: &Query) -> BoxStream<'static, Result<Vec<Item>, Error>> {
     let selection = &query.selection;
-    // A longer bound is equivalent, but a node would reject it.
     let key = |bound: &Bound<FieldValue>| match (selection.equal.first(), bound) {
         (Some(FieldValue::Bytes(key)), _) | (_, Bound::Included(FieldValue::Bytes(key))) => {
-            Some(key[..key.len().min(KEY_BYTES_MAX)].to_vec())
+            Some(key.clone())
         }
         _ => None,
     };
     let start = key(&selection.lower).unwrap_or_default().into();
     let end = match &selection.upper {
-        Bound::Excluded(FieldValue::Bytes(end)) => {
-            Some(end.iter().take(KEY_BYTES_MAX + 1).copied().collect())
-        }
+        Bound::Excluded(FieldValue::Bytes(end)) => Some(end.clone().into()),
         upper => key(upper).map(|last| [last, vec![0]].concat().into()),
     };
     let range = KeyRange { start, end };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use aspen::failure::Failure;
 use aspen_client::tables::{Descriptor, FieldValue, Type as FieldType};
 use aspen_client::{Item, KeyRange, LeaseId, Snapshot};
+use aspen_core::limits::KEY_BYTES_MAX;
 use aspen_tables::cbor::token::Token;
 use aspen_tables::row::read_fields;
 use aspen_tables::scalar::{Uuid, date_of, from_micros, parse_decimal};
@@ -124,8 +125,8 @@ impl Table {
     pub fn field_value(&self, column: usize, datum: &Datum) -> Conversion {
         let Some(table) = &self.descriptor else {
             return match datum {
+                Datum::Text(text) if text.len() > KEY_BYTES_MAX => Conversion::Impossible,
                 Datum::Text(text) => Conversion::Value(FieldValue::Bytes(text.clone().into())),
-                Datum::Bytes(bytes) => Conversion::Value(FieldValue::Bytes(bytes.clone())),
                 _ => Conversion::Unknown,
             };
         };

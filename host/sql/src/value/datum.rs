@@ -4,6 +4,7 @@
 //! type, and that Arrow's order and equality are PostgreSQL's: there is one zero and one NaN, and
 //! NaN is the largest float. Intervals and arrays need more; see `Typed::comparable`.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
@@ -20,6 +21,9 @@ use crate::error::{Result, invalid, out_of_range};
 
 /// The most bytes in the strings of one array. Arrow's offsets have 31 bits.
 const ARRAY_BYTES_MAX: usize = 1 << 30;
+
+/// The most elements in the SQL arrays of one batch, which includes the rows of a function.
+const ELEMENTS_MAX: usize = 10_000_000;
 
 /// A value. Its meaning depends on its [`Type`].
 #[derive(Clone, Debug, PartialEq)]
@@ -154,6 +158,7 @@ impl<T: Into<Datum>> From<Option<T>> for Datum {
 pub struct Builder {
     ty: Type,
     values: Values,
+    count: usize,
 }
 
 enum Values {
@@ -185,11 +190,17 @@ impl Builder {
             },
             _ => Values::Integers(Int64Builder::with_capacity(rows)),
         };
-        Builder { ty: ty.clone(), values }
+        Builder { ty: ty.clone(), values, count: 0 }
     }
 
     /// Appends a value, rounded to the scale or the precision of the type.
     pub fn push(&mut self, datum: &Datum) -> Result<()> {
+        self.count += 1;
+        if self.count > ELEMENTS_MAX {
+            return Err(invalid(format!(
+                "a batch has more than {ELEMENTS_MAX} elements of arrays"
+            )));
+        }
         if datum.is_null() {
             self.push_null();
             return Ok(());
@@ -282,6 +293,12 @@ fn canonical(number: f64, ty: &Type) -> Result<f64> {
         return Err(out_of_range(ty));
     }
     Ok(rounded)
+}
+
+/// Joins texts, unless the result is too large.
+pub fn join(parts: &[impl Borrow<str>], separator: &str) -> Result<String> {
+    check_size(parts.iter().map(|part| part.borrow().len() + separator.len()).sum())?;
+    Ok(parts.join(separator))
 }
 
 /// Fails if text of this size cannot be part of an array.

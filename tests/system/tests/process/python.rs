@@ -75,11 +75,13 @@ fn process_python_reads_tables_into_data_frames_and_yields_to_greenlets() {
     let optional = optional.map(|(name, ty)| format!(r#"{name} {{"option":{ty}}}"#)).join(";");
     create(&node, "kinds", &format!("id u64; small s32; {optional}"), &["id"], json!([]));
     create(&node, "many", "tag u32; id u32; text string", &["tag", "id"], json!([]));
-    let job = r#"id u32; rate decimal; level {"enum":["low","normal","high"]}; x f32; y f64"#;
+    let job = r#"id u32; rate {"decimal":null}; level {"enum":["low","normal","high"]};
+        x f32; y f64"#;
     create(&node, "job", job, &["id"], json!([]));
     let rest = r#"id u64; flag bool; a u8; b u16; c u32; d s8; e s16; f s64; x f32; y f64;
-        text string; rate decimal; rates {"list":"decimal"}; pair {"tuple":["u8","string"]};
-        rights {"flags":["read","write"]}; levels {"list":{"enum":["low","high"]}}"#;
+        text string; rate {"decimal":null}; rates {"list":{"decimal":null}};
+        pair {"tuple":["u8","string"]}; rights {"flags":["read","write"]};
+        levels {"list":{"enum":["low","high"]}}"#;
     let every = format!("{rest}; {optional}");
     for name in ["every", "from_parquet", "from_arrow", "from_arrows"] {
         create(&node, name, &every, &["id"], json!([]));

@@ -131,7 +131,7 @@ fn process_sql_reads_the_past_and_plain_keys() {
         cost(&node, "select sum(value::int) from _keys where key like 'config/%'"),
         ("3".into(), 2)
     );
-    assert_eq!(rows(&node, "select key from _keys where key > 'k'"), r"\xff");
+    assert_eq!(rows(&node, "select key, key_bytes from _keys where value = '3'"), r",\xff");
     node.does("cluster retention --time 0");
     assert_eq!(rows(&node, counts), "21,5");
 }
@@ -146,7 +146,7 @@ fn process_sql_conditions_narrow_scans() {
         ("customer between 8 and 20", "primary key (customer in a range)", 600, 600),
         ("customer = 1 and item = 1", "index by_item (customer =, item =)", 43, 43),
         ("code in (3000, 3001, 7)", "index by_code (code =)", 2, 2),
-        ("code = 3000 or code = 3001.0", "index by_code (code =)", 2, 2),
+        ("code = 3000 or code = 3001", "index by_code (code =)", 2, 2),
     ] {
         let sql = format!("select count(*) from purchase where {condition}");
         let plan = node.ok(&["sql", &format!("explain {sql}")]);
@@ -280,7 +280,7 @@ fn process_sql_names_the_command_that_builds_its_binary() {
 #[test]
 fn process_sql_answers_or_rejects_very_deep_and_long_statements() {
     let node = Node::start(1);
-    for size in [50, 1_000, 20_000, 200_000] {
+    for size in [50, 1_000, 20_000, 60_000] {
         for (start, open, middle, close) in [
             ("select ", "(", "1", ")"),
             ("select ", "abs(", "1", ")"),

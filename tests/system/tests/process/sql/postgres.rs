@@ -18,7 +18,7 @@ const TABLES: &str = r#"
                 'decimal', array[(atttypmod - 4) / 65536, (atttypmod - 4) % 65536])
             else coalesce('{
                 "int4": "s32", "int8": "s64", "float4": "f32", "float8": "f64", "text": "string",
-                "bytea": "bytes", "numeric": "decimal", "timestamptz": "timestamp",
+                "bytea": "bytes", "numeric": {"decimal": null}, "timestamptz": "timestamp",
                 "_int4": {"list": {"option": "s32"}}, "_text": {"list": "string"}
             }'::json -> typname::text, to_json(typname))
         end as type
@@ -48,17 +48,17 @@ pub struct Postgres {
 impl Postgres {
     pub fn start(port: u16) -> Postgres {
         require(Command::new("pg_virtualenv").arg("-h").output().is_ok(), "PostgreSQL");
-        let mut command = Command::new("pg_virtualenv");
+        // If the test is killed, a write to its pipe would prevent the script's cleanup.
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"exec pg_virtualenv "$@" 3>&1 >/dev/null"#, "sh"]);
         command.args(["-t", "-i", "--encoding=UTF8 --lc-collate=C --lc-ctype=C.UTF-8"]);
         command.args(["-o", "timezone=UTC", "-o", "jit=off"]);
-        command.args(["sh", "-c", "echo password=$PGPASSWORD; cat"]);
+        command.args(["sh", "-c", "echo $PGPASSWORD >&3; cat"]);
         command.env("PGPORT", port.to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut server = command.spawn().unwrap();
 
-        let password = BufReader::new(server.stdout.as_mut().unwrap())
-            .lines()
-            .find_map(|line| line.unwrap().strip_prefix("password=").map(String::from));
-        Postgres { server, port, password: password.expect("PostgreSQL starts") }
+        let password = BufReader::new(server.stdout.take().unwrap()).lines().next();
+        Postgres { server, port, password: password.expect("PostgreSQL starts").unwrap() }
     }
 
     /// Runs a script until its end, and returns what `psql` prints with these options.
