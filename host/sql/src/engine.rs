@@ -4,13 +4,14 @@
 //! partition gives the same rows in the same order on any machine.
 
 mod cancel;
+mod memory;
 
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
-use datafusion::execution::memory_pool::FairSpillPool;
+use datafusion::execution::memory_pool::{FairSpillPool, MemoryPool};
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{SessionStateBuilder, TaskContext};
 use datafusion::functions_aggregate::all_default_aggregate_functions;
@@ -19,6 +20,7 @@ use datafusion::physical_expr::OrderingRequirements;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_optimizer::output_requirements::OutputRequirementExec;
+use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::union::UnionExec;
 use datafusion::physical_plan::{Distribution, ExecutionPlan, displayable, execute_stream};
@@ -29,6 +31,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use self::cancel::{cancelable, canceled};
+use self::memory::EqualShares;
 use crate::error::Result;
 use crate::scan::access::Reads;
 use crate::scan::exec::NeedsSizes;
@@ -40,14 +43,17 @@ pub const ROWS_MAX: usize = 1 << 48;
 /// The rows in a batch. With rows of the largest size, a column still fits in Arrow's offsets.
 const BATCH_ROWS: usize = 1_024;
 
-/// A sort keeps one part in this many of the memory for merging its runs.
+/// The rows in a batch when memory is short. A merge needs a few batches from each of its runs.
+const SPILLED_BATCH_ROWS: usize = 256;
+
+/// A sort keeps one part in this many of its memory for merging its runs.
 const MERGE_MEMORY_DIVISOR: usize = 32;
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Joins {
     /// These are fast, but one side must fit in memory.
     Hash,
-    /// These sort both sides, which can spill.
+    /// These sort both sides, which can spill. Each operator has an equal share of the memory.
     SortMerge,
 }
 
@@ -96,8 +102,7 @@ impl Engine {
     pub async fn prepare(&self, plan: &LogicalPlan, joins: Joins) -> Result<Prepared> {
         let Engine { reads, memory, running } = self.clone();
         let mut config = SessionConfig::new()
-            .with_batch_size(BATCH_ROWS)
-            .with_sort_spill_reservation_bytes(memory / MERGE_MEMORY_DIVISOR)
+            .with_batch_size(if joins == Joins::Hash { BATCH_ROWS } else { SPILLED_BATCH_ROWS })
             // DataFusion plans a sort-merge join only for several partitions.
             .with_target_partitions(if joins == Joins::Hash { 1 } else { 2 })
             .with_round_robin_repartition(false)
@@ -113,18 +118,28 @@ impl Engine {
             config.set_extension(Arc::new(NeedsSizes));
         }
 
-        let pool = Arc::new(FairSpillPool::new(memory));
         let mut rules = PhysicalOptimizer::new().rules;
         rules.insert(0, Arc::new(KeepSorts));
         let session = SessionStateBuilder::new()
             .with_config(config)
-            .with_runtime_env(RuntimeEnvBuilder::new().with_memory_pool(pool).build_arc()?)
             .with_aggregate_functions(all_default_aggregate_functions())
             .with_physical_optimizer_rules(rules)
             .build();
-        let plan =
-            connect_joins(session.create_physical_plan(&protect_totals(plan.clone())?).await?)?;
-        Ok(Prepared { plan, context: session.task_ctx(), running })
+        let plan = session.create_physical_plan(&protect_totals(plan.clone())?).await?;
+        let plan = connect_joins(plan)?;
+
+        let share = memory / count_buffers(&plan).max(1);
+        let pool: Arc<dyn MemoryPool> = match joins {
+            Joins::Hash => Arc::new(FairSpillPool::new(memory)),
+            Joins::SortMerge => Arc::new(EqualShares::new(share)),
+        };
+        let config = session.config().clone();
+        let context = TaskContext::from(&session)
+            .with_session_config(
+                config.with_sort_spill_reservation_bytes(share / MERGE_MEMORY_DIVISOR),
+            )
+            .with_runtime(RuntimeEnvBuilder::new().with_memory_pool(pool).build_arc()?);
+        Ok(Prepared { plan, context: Arc::new(context), running })
     }
 }
 
@@ -163,6 +178,14 @@ fn protect_totals(plan: LogicalPlan) -> Result<LogicalPlan> {
         LogicalPlanBuilder::from(node).limit(0, Some(rows))?.build().map(Transformed::yes)
     })
     .data()
+}
+
+/// Returns the number of sorts, groupings and joins that run, counting each partition.
+fn count_buffers(plan: &Arc<dyn ExecutionPlan>) -> usize {
+    let is_join = plan.children().len() > 1 && !plan.is::<UnionExec>();
+    let has_buffer = is_join || plan.is::<SortExec>() || plan.is::<AggregateExec>();
+    let own = if has_buffer { plan.properties().partitioning.partition_count() } else { 0 };
+    own + plan.children().into_iter().map(count_buffers).sum::<usize>()
 }
 
 fn count_inputs(plan: &LogicalPlan) -> Result<usize> {

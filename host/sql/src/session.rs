@@ -20,8 +20,9 @@ use futures::TryStreamExt;
 use indicatif::ProgressBar;
 use sqlparser::ast::{CreateView, DescribeAlias, ObjectType, Query, Statement};
 use sqlparser::dialect::PostgreSqlDialect;
+use sqlparser::keywords::Keyword;
 use sqlparser::parser::Parser;
-use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Word};
 use tokio::sync::watch;
 
 use crate::binder::names::{TableName, fold, is_similar};
@@ -41,6 +42,22 @@ const TOKENS_MAX: usize = 100_000;
 
 /// The deepest nesting of parentheses and subqueries.
 const NESTING_MAX: usize = 200;
+
+/// Keywords of other dialects, which are ordinary names in PostgreSQL's.
+const FOREIGN_KEYWORDS: [Keyword; 12] = [
+    Keyword::ANTI,
+    Keyword::ASOF,
+    Keyword::GLOBAL,
+    Keyword::MEMBER,
+    Keyword::MINUS,
+    Keyword::QUALIFY,
+    Keyword::REGEXP,
+    Keyword::SAMPLE,
+    Keyword::SEMI,
+    Keyword::SORT,
+    Keyword::TOP,
+    Keyword::XOR,
+];
 
 /// How long a statement runs before it shows progress, and the interval between updates.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -75,6 +92,10 @@ pub fn tokens(script: &str) -> Result<Vec<TokenWithSpan>, Failure> {
     for token in all.map_err(|error| Failure::usage(format!("syntax error: {error}")))? {
         match &token.token {
             Token::Whitespace(_) => {}
+            Token::Word(word) if FOREIGN_KEYWORDS.contains(&word.keyword) => {
+                let name = Token::Word(Word { keyword: Keyword::NoKeyword, ..word.clone() });
+                kept.push(TokenWithSpan::new(name, token.span));
+            }
             // In `a>=-1`, the sign is not part of the operator (the PostgreSQL manual, 4.1.3).
             Token::CustomBinaryOperator(symbol)
                 if let Some(operator) = symbol.strip_suffix(['+', '-'])
@@ -288,6 +309,12 @@ impl Session {
             if let [only] = &tables[..] {
                 found = descriptor(&self.client, &only.name, self.at).await;
             }
+        }
+        let is_catalog = name.starts_with("pg_") || name.starts_with("information_schema_");
+        if is_catalog && found.is_err() {
+            return Err(Failure::not_found(
+                "there are no system catalogs; use `aspen table list`, or \\d in the shell",
+            ));
         }
         Ok(Table::new(Arc::new(found?)))
     }

@@ -59,6 +59,8 @@ impl Call<'_> {
             }
             _ => format!("function {name}({})", types.join(", ")),
         };
-        invalid(format!("there is no {signature}; add a cast, or see docs/reference/sql.md"))
+        invalid(format!(
+            "there is no {signature}; see the names and types in docs/reference/sql-functions.md"
+        ))
     }
 }

@@ -32,7 +32,7 @@ static CLOCK: LazyLock<Regex> = LazyLock::new(|| {
 /// A number with its unit, or a time of day, at the start of an interval.
 static QUANTITY: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
-        r"^\ * (?<sign>[+-]?)
+        r"^\ * (?<sign>[+-]?) \ *
           (?: (?<time>[0-9]+:[0-9:.]+) | (?<count>[0-9]{1,15} (?:\.[0-9]+)?) \ * (?<unit>[a-z]*) )
           (?: \ + | $)",
     )

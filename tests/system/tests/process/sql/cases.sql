@@ -76,3 +76,34 @@ select id, ints[2], 2 = any(ints), 2 <> all(ints) from one;
 select count(*), sum(price), max(txt), array_agg(id) from one where id < 0;
 select txt from one order by txt desc, id limit 12;
 select prio, grouping(prio), count(*) from one group by rollup (prio);
+
+-- DataFusion would evaluate one of two opposite windows backward.
+select id, array_agg(id) over (partition by grp order by id desc),
+    array_agg(id) over (partition by grp order by id) from few;
+select x, sum(x) over (order by n), count(*) over (order by n desc)
+from (values (1, 1::float8), (2, 1), (3, 'Infinity'), (4, 1)) t(n, x);
+select id, count(*) over (order by s64 desc range 9223372036854775807 preceding) from one;
+
+-- It would move a filter that uses no column below an aggregate.
+select count(*) from one having (select max(id) from few) < 0;
+select grp, count(*) from one group by rollup (grp) having (select false);
+
+-- It would join wrongly with these subqueries, or not at all.
+select a.id, x.* from few a, lateral (select distinct grp from few b where b.id < a.id) x;
+select a.id, x.* from few a,
+    lateral (select count(*) from few b where b.u8 = a.u8 having count(*) > 1) x;
+select id, (select count(*) from few b where b.u8 = a.u8 having count(*) < a.grp) from few a;
+select id, id > all (select max(id) from few b where b.u8 = a.u8) from few a;
+select id, (select count(*) from few b where b.id < a.id) from few a;
+select id, (select 10 / count(*) from few b where b.grp = a.grp) from few a;
+select a.id, x.* from few a
+left join lateral (select id, words from few b where b.u8 < a.u8 order by id limit 2) x on true;
+select id from few a where exists (select 1 from few b where b.grp = a.grp
+    and exists (select 1 from few c where c.u8 = a.u8 and c.id = b.id));
+
+-- Names, tokens and edges of functions.
+select (select userid from (values (2)) i(user_id)) from (values (1)) o(userid);
+select -id as id from few order by id + 0;
+select id member from few where grp>=-1 and grp<>-9;
+select interval '1 month - 1 day', var_pop('NaN'::float8), corr('NaN'::float8, id) from few;
+select round(power(1.000000001, 1000000000), 12), round(log(1.0000000000001), 25);
