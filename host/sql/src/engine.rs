@@ -159,8 +159,8 @@ impl Prepared {
     }
 }
 
-/// Keeps filters above the aggregates that return a row for no input. DataFusion would move a filter
-/// that uses no column, such as `HAVING (SELECT false)`, below them. It moves none below a limit.
+/// Keeps filters above the aggregates that return a row for no input. DataFusion would move a
+/// filter that uses no column, such as `HAVING (SELECT false)`, below them, but not below a limit.
 fn protect_totals(plan: LogicalPlan) -> Result<LogicalPlan> {
     plan.transform_up_with_subqueries(|node| {
         let rows = match &node {

@@ -334,7 +334,7 @@ async fn prepare(
         match engine.prepare(&bound.plan, Joins::Hash).await {
             Ok(prepared) => return Ok((bound, prepared)),
             Err(error) if catalog.joins_subqueries && !is_from_cluster(&error) => {
-                tracing::debug!(%error, "planning again, to run correlated subqueries for each row");
+                tracing::debug!(%error, "planning again, to run subqueries for each row");
                 catalog.joins_subqueries = false;
             }
             Err(error) => return Err(error),
