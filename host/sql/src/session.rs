@@ -6,7 +6,7 @@
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aspen::commands::common::serving::{exit_on_signal_if_blocked, interruptible};
 use aspen::commands::sql::Sql;
@@ -61,6 +61,11 @@ const FOREIGN_KEYWORDS: [Keyword; 12] = [
 
 /// How long a statement runs before it shows progress, and the interval between updates.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long a statement that has ended waits for its tasks.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+const CANCELED: &str = "the statement was canceled";
 
 /// Runs the statements of the command line or of standard input.
 pub async fn run_script(client: &Client, options: &Sql) -> Result<(), Failure> {
@@ -180,13 +185,12 @@ impl Session {
                 async move { session.statement(parse(tokens)?).await.map(|()| session) };
             let mut task = tokio::spawn(statement);
             let _guard = AbortOnDrop(task.abort_handle());
-            match interruptible(&mut task, "the statement was canceled").await {
+            match interruptible(&mut task, CANCELED).await {
                 Ok(done) => *self = done.map_err(Failure::other)??,
                 Err(canceled) => {
                     drop(canceler);
-                    task.abort();
-                    // The output is marked as incomplete when the task ends.
-                    let _ = tokio::time::timeout(PROGRESS_INTERVAL * 4, task).await;
+                    // The task marks its output as incomplete, and closes its snapshot.
+                    let _ = tokio::time::timeout(CLEANUP_TIMEOUT, task).await;
                     return Err(canceled);
                 }
             }
@@ -267,12 +271,21 @@ impl Session {
                 }
             }
         };
-        let done = run.await;
+        let mut running = self.running.clone();
+        let done = tokio::select! {
+            done = run => done,
+            _ = running.changed() => Err(Failure::other(CANCELED)),
+        };
 
         drop(engine);
         drop(background);
         bar.finish_and_clear();
         tracing::debug!(rows = reads.rows.load(Relaxed), "the statement has read from the cluster");
+        // A snapshot with clones would stay open after this process, until its views expire.
+        let deadline = Instant::now() + CLEANUP_TIMEOUT;
+        while Arc::strong_count(&reads) > 1 && Instant::now() < deadline {
+            tokio::task::yield_now().await;
+        }
         drop(reads);
         snapshot.close().await;
         done

@@ -313,11 +313,17 @@ fn process_sql_needs_only_the_permissions_of_its_scans() {
     let grants = ["purchase", "u", "v", "w", "x", "zone"].map(|it| format!("read:@table/{it}/*"));
     node.does(&format!("auth role analyst read:open/* {}", grants.join(" ")));
     let ticket = node.does("auth add ada --role analyst");
-    let as_ada = |sql| run(Path::new(&ticket), &["sql", "--csv", sql]);
+    let as_ada = |sql: &str| run(Path::new(&ticket), &["sql", "--csv", sql]);
     assert_eq!(as_ada("select count(*) n from zone z join purchase on customer = z.id").1, "n\n20");
     assert_eq!(as_ada("select key from _keys where key like 'open/%'").1, "key\nopen/a");
     // These are more tables than a tenant has views.
     assert_eq!(as_ada("select count(*) n from u, v, w, x, zone").1, "n\n32");
+    // A view that a command left open would be one of the few that the next ones may have.
+    let ids = Vec::from_iter((0..40).map(|id| id.to_string())).join(", ");
+    let lookups = format!("select count(*) n from u, v, w where w.id in ({ids})");
+    for _ in 0..20 {
+        assert_eq!(as_ada(&lookups).1, "n\n8");
+    }
     for sql in ["select * from secret", "select * from _keys"] {
         assert_eq!(as_ada(sql).0, 9, "{sql}");
     }
