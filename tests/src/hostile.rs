@@ -370,7 +370,7 @@ impl Hostile {
                 range,
                 reverse: keys_only,
                 keys_only,
-                fields: (!keys_only).then_some(u64::from(limit)),
+                fields: (!keys_only).then_some(RowFields { selected: limit.into(), since: 0 }),
                 limit,
                 bytes,
                 reads,

@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use crate::cbor::token::Token;
+use crate::cbor::token::{ARRAY, NULL, Token, UNSIGNED, take_head, take_value};
 use crate::codec::Output;
 use crate::descriptor::Descriptor;
 use crate::error::TableError;
@@ -380,84 +380,71 @@ pub fn entries(
 
 /// Appends a shorter copy of a stored row, which only [`read_fields`] can read. Bit `n` of
 /// `selected` stands for the field at position `n`. The other fields become null, or are omitted at
-/// the end. Returns `None` if `stored` is not a row.
-pub fn select_fields(mut stored: &[u8], selected: u64, out: &mut Vec<u8>) -> Option<()> {
-    let epoch @ Token::Unsigned(_) = Token::read(&mut stored).ok()? else { return None };
-    let Token::Array(length) = Token::read(&mut stored).ok()? else { return None };
-    let length = length.min(selected_length(selected));
-    epoch.write(out);
+/// the end. Returns `None`, and appends nothing, if `stored` is not a row.
+pub fn select_fields(stored: &[u8], selected: u64, out: &mut Vec<u8>) -> Option<()> {
+    let start = out.len();
+    let appended = append_selected(stored, selected, out);
+    if appended.is_none() {
+        out.truncate(start);
+    }
+    appended
+}
+
+fn append_selected(mut stored: &[u8], selected: u64, out: &mut Vec<u8>) -> Option<()> {
+    let (epoch, length) = take_row_head(&mut stored)?;
+    let length = length.min((u64::BITS - selected.leading_zeros()) as usize);
+    Token::Unsigned(epoch.into()).write(out);
     Token::Array(length).write(out);
     for at in 0..length {
-        let value = take_any(&mut stored)?;
+        let value = take_value(&mut stored)?;
         if selected >> at & 1 == 1 {
             out.extend_from_slice(value);
         } else {
-            Token::Null.write(out);
+            out.push(NULL);
         }
     }
     Some(())
 }
 
-/// Passes the position and the stored encoding of each selected field to `visit`, in order.
-/// `stored` is a whole row, or the result of [`select_fields`].
+/// Takes a whole row, or the result of [`select_fields`], off `rows`. Passes the position and the
+/// stored encoding of each selected field to `visit`, which returns false if that has another type.
 ///
 /// # Errors
 /// `Corrupt` if these fields do not match the descriptor, or the row has another version.
+#[inline]
 pub fn read_fields(
     table: &Descriptor,
-    mut stored: &[u8],
+    rows: &mut &[u8],
     selected: u64,
-    mut visit: impl FnMut(usize, &[u8]),
+    mut visit: impl FnMut(usize, &[u8]) -> bool,
 ) -> Result<(), TableError> {
-    let epoch = Token::read(&mut stored).ok().and_then(Token::to_integer);
-    let epochs = i128::from(table.since)..=i128::from(table.epoch);
-    let length = match (epoch, Token::read(&mut stored)) {
-        (Some(epoch), Ok(Token::Array(length))) if epochs.contains(&epoch) => length,
-        _ => return Err(corrupt(table)),
-    };
-    for (at, field) in table.fields.iter().enumerate().take(selected_length(selected)) {
-        let is_selected = selected >> at & 1 == 1;
-        if at < length && is_selected {
-            let start = stored;
-            field.ty.skip(&mut stored).ok_or_else(|| corrupt(table))?;
-            visit(at, &start[..start.len() - stored.len()]);
-        } else if at < length {
-            take_any(&mut stored).ok_or_else(|| corrupt(table))?;
-        } else if is_selected {
-            // The field has been added since the row was written.
-            let mut default = vec![];
-            field.ty.write(&field.default_value().ok_or_else(|| corrupt(table))?, &mut default);
-            visit(at, &default);
+    let (epoch, length) = take_row_head(rows).ok_or_else(|| corrupt(table))?;
+    if !(table.since..=table.epoch).contains(&epoch) || length > table.fields.len() {
+        return Err(corrupt(table));
+    }
+    for at in 0..length {
+        let value = take_value(rows).ok_or_else(|| corrupt(table))?;
+        if selected >> at & 1 == 1 && !visit(at, value) {
+            return Err(corrupt(table));
         }
+    }
+    // These fields have been added since the row was written.
+    for at in (length..table.fields.len()).filter(|at| selected >> at & 1 == 1) {
+        let field = &table.fields[at];
+        let mut default = vec![];
+        field.ty.write(&field.default_value().ok_or_else(|| corrupt(table))?, &mut default);
+        visit(at, &default);
     }
     Ok(())
 }
 
-/// Returns the number of fields up to the last selected one.
-fn selected_length(selected: u64) -> usize {
-    (u64::BITS - selected.leading_zeros()) as usize
-}
-
-/// Takes a value of any type off `input`.
+/// Takes the epoch of a row and the number of its values off `input`.
 #[inline]
-fn take_any<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
-    // Most values are nulls, small integers and short strings.
-    match *input.first()? {
-        0..24 | 0xf6 => return input.split_off(..1),
-        head @ 0x60..0x78 => return input.split_off(..1 + usize::from(head & 31)),
-        _ => {}
+fn take_row_head(input: &mut &[u8]) -> Option<(u64, usize)> {
+    match (take_head(input)?, take_head(input)?) {
+        ((UNSIGNED, epoch), (ARRAY, length)) => Some((epoch, length.try_into().ok()?)),
+        _ => None,
     }
-    let start = *input;
-    let mut remaining = 1_usize;
-    while remaining > 0 {
-        let nested = match Token::read(input).ok()? {
-            Token::Array(length) => length,
-            Token::Map(length) => length.checked_mul(2)?,
-            _ => 0,
-        };
-        remaining = (remaining - 1).checked_add(nested)?;
-    }
-    Some(&start[..start.len() - input.len()])
 }
 
 /// Returns the epoch of a stored row without decoding its fields.

@@ -59,12 +59,19 @@ impl Survey {
         (self.surveyed != 0).then_some(self.surveyed)
     }
 
-    /// Observes a stored row.
+    /// Observes a stored row, or a run of rows with only the fields that must be read.
     ///
     /// # Errors
-    /// `Corrupt` if the row does not match the table.
-    pub fn add(&mut self, stored: &[u8]) -> Result<(), TableError> {
-        read_fields(&self.table, stored, self.surveyed, |at, mut encoded| {
+    /// `Corrupt` if a row does not match the table.
+    pub fn add(&mut self, mut rows: &[u8]) -> Result<(), TableError> {
+        while !rows.is_empty() {
+            self.add_first(&mut rows)?;
+        }
+        Ok(())
+    }
+
+    fn add_first(&mut self, rows: &mut &[u8]) -> Result<(), TableError> {
+        read_fields(&self.table, rows, self.surveyed, |at, mut encoded| {
             let (before, after) = &mut self.digits[at];
             while !encoded.is_empty()
                 && let Ok(token) = Token::read(&mut encoded)
@@ -76,6 +83,7 @@ impl Survey {
                     *after = number.scale().max(*after);
                 }
             }
+            encoded.is_empty()
         })
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use aspen_core::ids::{Revision, Timestamp};
 use aspen_core::view::At;
-use aspen_protocol::Consistency;
+use aspen_protocol::{Consistency, RowFields};
 
 /// Maximum total bytes of keys and values that a scan buffers. A scan may exceed this to hold two
 /// entries per shard.
@@ -109,8 +109,8 @@ pub struct ScanOptions {
     pub limit: Option<usize>,
     /// The state to read.
     pub at: ReadAt,
-    /// The fields of rows that are needed, as in [`aspen_protocol::ScanRequest::fields`].
-    pub(crate) fields: Option<u64>,
+    /// The fields of rows that are needed, if not all are.
+    pub(crate) fields: Option<RowFields>,
 }
 
 impl ScanOptions {

@@ -40,7 +40,7 @@ pub use aspen_tables::value::Value as FieldValue;
 pub use aspen_tables::{Constraint, TableError, TableErrorKind};
 
 pub use self::check::{CheckReport, Problem, ProblemKind};
-pub use self::cursor::RowCursor;
+pub use self::cursor::{Projection, RowCursor};
 pub use self::import::{ImportMode, ImportRow, VERSION_FIELD, check_row_version};
 pub use self::query::{Query, any_of};
 pub use self::read::{Row, RowChange, RowPage, RowWatch};

@@ -81,7 +81,7 @@ pub fn after(response: &Response, bytes: usize) -> u64 {
         Response::ReplayedCall(both) => {
             of_outcome(&both.was.outcome) + of_outcome(&both.now.outcome)
         }
-        Response::Page(page) => page.items.len() as u64 / UNIT_ITEMS,
+        Response::Page(page) => u64::from(page.keys) / UNIT_ITEMS,
         // Do not charge a waiting watcher for unrelated revisions, because skipping them costs the
         // node nothing.
         Response::Changes(page) if page.more => {

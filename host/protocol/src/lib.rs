@@ -44,7 +44,7 @@ pub use metrics::{
 };
 pub use parameters::{
     ChangesFrom, ChangesRequest, Consistency, JoinProof, LiveCursor, LiveUpdate, PROTOCOL_VERSION,
-    Query, ScanRequest, UNROUTED,
+    Query, RowFields, ScanRequest, UNROUTED,
 };
 pub use request::{Incoming, Request, Response, TypedRequest, Validated};
 pub use scan_token::ScanToken;

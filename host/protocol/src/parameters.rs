@@ -115,6 +115,19 @@ pub enum Consistency {
     },
 }
 
+/// The fields that a scan needs from the rows of a table.
+///
+/// The value of an item is then a run of rows, each reduced by `aspen_tables::row::select_fields`.
+/// Its key and the rest of its record are those of the last row. Any other value is an item of its
+/// own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowFields {
+    /// Bit `n` stands for the field at position `n`.
+    pub selected: u64,
+    /// The first epoch of the table's version. The client needs the keys of older rows.
+    pub since: u64,
+}
+
 /// A request for one page of a range on one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanRequest {
@@ -124,9 +137,8 @@ pub struct ScanRequest {
     pub reverse: bool,
     /// Omit the values.
     pub keys_only: bool,
-    /// Reduce the values that are rows to these fields. Bit `n` stands for the field at position
-    /// `n`; see `aspen_tables::row::select_fields`.
-    pub fields: Option<u64>,
+    /// Return only some fields of the rows of a table, several rows to an item.
+    pub fields: Option<RowFields>,
     /// The maximum number of items, capped at [`aspen_core::limits::SCAN_ENTRIES_MAX`].
     pub limit: u32,
     /// The maximum total size of the page's keys and values in bytes, capped at

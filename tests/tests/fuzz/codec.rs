@@ -34,8 +34,8 @@ use aspen_core::view::{Item, Page};
 use aspen_fuzz::{allocated, mutated};
 use aspen_protocol::{
     ChangesFrom, ChangesPage, ChangesRequest, ClusterInfo, ComponentInfo, Consistency, DiskUse,
-    ErrorReply, LeaseInfo, NodeStatus, Query, ReplicaStatus, Request, Response, ScanRequest,
-    ViewInfo,
+    ErrorReply, LeaseInfo, NodeStatus, Query, ReplicaStatus, Request, Response, RowFields,
+    ScanRequest, ViewInfo,
 };
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -219,7 +219,7 @@ fn requests() -> Vec<Request> {
         range,
         reverse: true,
         keys_only: false,
-        fields: Some(0b101),
+        fields: Some(RowFields { selected: 0b101, since: 300 }),
         limit: 300,
         bytes: 400,
         reads: reads(),
@@ -311,7 +311,7 @@ fn responses() -> Vec<Response> {
         Response::Cluster(cluster),
         Response::Outcome(encode(&outcomes()[1])),
         Response::Records { revision, records: vec![None, Some(record())] },
-        Response::Page(Page { revision, items: vec![item.clone(), item], more: true }),
+        Response::Page(Page { revision, items: vec![item.clone(), item], more: true, keys: 300 }),
         Response::Lease(Some(lease)),
         Response::Components(vec![info]),
         Response::Status(NodeStatus {

@@ -14,19 +14,20 @@ pub const PREFIX: [u8; 3] = [0xd9, 0xd9, 0xf7];
 /// Maximum nesting depth of arrays and maps. It bounds recursion and is the same in all SDKs.
 pub(super) const DEPTH_MAX: usize = 128;
 
-const UNSIGNED: u8 = 0x00;
+pub(crate) const UNSIGNED: u8 = 0x00;
 const NEGATIVE: u8 = 0x20;
 const BYTES: u8 = 0x40;
 const TEXT: u8 = 0x60;
-const ARRAY: u8 = 0x80;
+pub(crate) const ARRAY: u8 = 0x80;
 const MAP: u8 = 0xa0;
+const TAG: u8 = 0xc0;
 const BIG_UNSIGNED: u8 = 0xc2;
 const BIG_NEGATIVE: u8 = 0xc3;
 /// A decimal fraction (RFC 8949, 3.4.4): the tag, then an array of exponent and mantissa.
 const DECIMAL: u8 = 0xc4;
 const FALSE: u8 = 0xf4;
 const TRUE: u8 = 0xf5;
-pub(super) const NULL: u8 = 0xf6;
+pub(crate) const NULL: u8 = 0xf6;
 const FLOAT_16: u8 = 0xf9;
 const FLOAT_32: u8 = 0xfa;
 const FLOAT_64: u8 = 0xfb;
@@ -139,6 +140,39 @@ impl<'a> Token<'a> {
             },
         })
     }
+}
+
+/// Takes the head of an item off `input`: its major type and its argument (RFC 8949, 3).
+#[inline]
+pub(crate) fn take_head(input: &mut &[u8]) -> Option<(u8, u64)> {
+    let first = *input.split_off_first()?;
+    let argument = match first & 0x1f {
+        small @ 0..24 => small.into(),
+        size @ 24..28 => {
+            let bytes = input.split_off(..1 << (size - 24))?;
+            bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+        }
+        _ => return None,
+    };
+    Some((first & 0xe0, argument))
+}
+
+/// Takes a value of any type off `input`, without checking its content.
+#[inline]
+pub(crate) fn take_value<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let start = *input;
+    let mut remaining = 1_u64;
+    while remaining > 0 {
+        remaining -= 1;
+        match take_head(input)? {
+            (BYTES | TEXT, length) => _ = input.split_off(..usize::try_from(length).ok()?)?,
+            (ARRAY, length) => remaining = remaining.checked_add(length)?,
+            (MAP, length) => remaining = remaining.checked_add(length.checked_mul(2)?)?,
+            (TAG, _) => remaining += 1,
+            _ => {}
+        }
+    }
+    Some(&start[..start.len() - input.len()])
 }
 
 impl Error {

@@ -140,7 +140,7 @@ impl Source {
         // The task panics only if there is a bug, and is aborted only when its handle is dropped.
         let page = ready!(fetch.0.poll_unpin(context)).map_err(|_| Error::protocol());
         self.fetch = None;
-        let Page { revision, items, more } = page??;
+        let Page { revision, items, more, .. } = page??;
         if more && items.is_empty() {
             return Poll::Ready(Err(Error::protocol()));
         }

@@ -206,8 +206,10 @@ impl View {
     /// Reads one page of the view.
     pub async fn page(&self, mut scan: ScanRequest) -> Result<Page, Error> {
         let Some(undo) = self.undo().await? else { return self.stored_page(scan).await };
+        // Changes are undone by their keys.
+        scan.fields = None;
         loop {
-            let Page { items, more, .. } = self.stored_page(scan.clone()).await?;
+            let Page { items, more, keys, .. } = self.stored_page(scan.clone()).await?;
             let last = items.last().filter(|_| more).map(|item| item.key.clone());
             let covered = match &last {
                 Some(last) => scan.range.up_to(last, scan.reverse),
@@ -220,7 +222,7 @@ impl View {
                     scan.range = scan.range.beyond(&last, scan.reverse);
                     scan.limit = scan.limit.saturating_mul(2);
                 }
-                _ => return Ok(Page { revision: undo.revision(), items, more }),
+                _ => return Ok(Page { revision: undo.revision(), items, more, keys }),
             }
         }
     }

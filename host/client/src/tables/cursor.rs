@@ -11,6 +11,7 @@ use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::{SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES};
 use aspen_core::transaction::BuildError;
 use aspen_core::view::Item;
+use aspen_protocol::RowFields;
 use aspen_tables::descriptor::Descriptor;
 use aspen_tables::layout::{self, ROWS, SHADOWS};
 use aspen_tables::shadow::is_stale;
@@ -37,6 +38,31 @@ pub struct RowCursor {
     entries: Option<VecDeque<Item>>,
     /// The number of entries whose rows are read at a time.
     lookups: usize,
+}
+
+/// The part of the rows that a cursor is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Projection {
+    Rows,
+    /// The fields whose positions have a bit. Others may be missing, and the value of an item may
+    /// be several rows. Read them with [`aspen_tables::row::read_fields`].
+    Fields(u64),
+    /// At most this many keys, for [`RowCursor::count`].
+    Keys(usize),
+}
+
+impl Projection {
+    fn options(self, table: &Descriptor) -> ScanOptions {
+        let all = ScanOptions::default();
+        match self {
+            Self::Rows => all,
+            Self::Fields(selected) => {
+                ScanOptions { fields: Some(RowFields { selected, since: table.since }), ..all }
+            }
+            Self::Keys(limit) => all.keys_only(true).limit(limit),
+        }
+    }
 }
 
 /// The selected keys of the rows or an index.
@@ -69,23 +95,22 @@ impl Snapshot {
     /// `InvalidArgument` if the selection does not match the table's fields, and
     /// `FailedPrecondition` if the index is missing.
     pub fn rows(&self, table: &Arc<Descriptor>, query: &Query) -> Result<RowCursor, Error> {
-        self.fields_of_rows(table, query, None)
+        self.projected_rows(table, query, Projection::Rows)
     }
 
-    /// Like [`Self::rows`], but the nodes may omit the fields that are not in `fields`, whose bit
-    /// `n` stands for the field at position `n`. Read them with [`aspen_tables::row::read_fields`].
+    /// Like [`Self::rows`], for only a part of each row.
     ///
     /// # Errors
     /// As for [`Self::rows`].
-    pub fn fields_of_rows(
+    pub fn projected_rows(
         &self,
         table: &Arc<Descriptor>,
         query: &Query,
-        fields: Option<u64>,
+        projection: Projection,
     ) -> Result<RowCursor, Error> {
+        let mut options = projection.options(table);
         // The values of an index are not rows.
-        let fields = fields.filter(|_| query.index.is_none());
-        let options = ScanOptions { fields, ..ScanOptions::default() };
+        options.fields.take_if(|_| query.index.is_some());
         let resolved = Resolved::new(table, query, Purpose::Rows)?;
         let source = match &resolved.keys {
             Keys::Spans(spans) if spans.len() > 1 => {
@@ -98,7 +123,7 @@ impl Snapshot {
         Ok(self.cursor(table, source, query.index.is_some()))
     }
 
-    /// Like [`Self::fields_of_rows`], for a range of integer tags.
+    /// Like [`Self::projected_rows`], for a range of integer tags.
     ///
     /// # Errors
     /// As for [`Snapshot::scan`].
@@ -106,7 +131,7 @@ impl Snapshot {
         &self,
         table: &Arc<Descriptor>,
         tags: RangeInclusive<i128>,
-        fields: Option<u64>,
+        projection: Projection,
     ) -> Result<RowCursor, Error> {
         let key = |tag: &i128| {
             let tag = Value::Integer(*tag.clamp(&i64::MIN.into(), &u64::MAX.into()));
@@ -114,7 +139,7 @@ impl Snapshot {
         };
         let end = KeyRange::prefix(key(tags.end())?).end;
         let range = KeyRange { start: key(tags.start())?.into(), end };
-        let scan = self.scan_with(range, ScanOptions { fields, ..ScanOptions::default() })?;
+        let scan = self.scan_with(range, projection.options(table))?;
         Ok(self.cursor(table, Source::Range(Box::new(scan)), false))
     }
 
@@ -170,18 +195,16 @@ impl RowCursor {
         Ok(Some(rows))
     }
 
-    /// Counts the rows, up to `limit`. In an index, it reads only the entries.
+    /// Counts the keys of a cursor for [`Projection::Keys`]. In an index, these are its entries.
     ///
     /// # Errors
     /// As for [`Scan::next_page`].
-    pub async fn count(mut self, limit: usize) -> Result<usize, Error> {
+    pub async fn count(mut self) -> Result<usize, Error> {
         let mut count = 0;
-        while count < limit
-            && let Some(page) = self.source.next_page().await?
-        {
+        while let Some(page) = self.source.next_page().await? {
             count += page.len();
         }
-        Ok(count.min(limit))
+        Ok(count)
     }
 
     fn row_of(&self, entry: &Item) -> impl Future<Output = Result<Item, Error>> + use<> {

@@ -53,6 +53,8 @@ pub struct Page {
     pub items: Vec<Item>,
     /// True if the range continues after the last item.
     pub more: bool,
+    /// The number of keys that were read. It exceeds that of the items if those are runs of rows.
+    pub keys: u32,
 }
 
 /// A key and its record.

@@ -87,7 +87,13 @@ async fn scan(node: &LocalNode, request: ScanRequest) -> Result<Validated<Page>,
     // Each event kind has one extra key that is not an event. Raise the limit so that the page is
     // not left empty when those keys are filtered out.
     let limit = request.limit.saturating_add(AuditKind::ALL.len() as u32);
-    let request = ScanRequest { range: stored(&request.range), limit, bytes: u32::MAX, ..request };
+    let request = ScanRequest {
+        range: stored(&request.range),
+        fields: None,
+        limit,
+        bytes: u32::MAX,
+        ..request
+    };
     let mut result = reads::scan(node, request).await?;
     if let Ok(page) = &mut result {
         page.items.retain_mut(|item| show(&mut item.key, [&mut item.record.value]));

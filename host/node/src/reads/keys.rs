@@ -6,12 +6,14 @@
 use aspen_client::Record;
 use aspen_core::ids::{Revision, ViewId};
 use aspen_core::key::{Key, Value};
-use aspen_core::limits::{READ_BYTES_MAX, SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES, TXN_OPS_MAX};
+use aspen_core::limits::{
+    READ_BYTES_MAX, SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES, TXN_OPS_MAX, VALUE_BYTES_MAX,
+};
 use aspen_core::state::{Header, Resident};
 use aspen_core::view::{HostError, Item, Page, View};
 use aspen_protocol::request::Get;
-use aspen_protocol::{Consistency, ErrorReply, ScanRequest, Validated};
-use aspen_tables::row::select_fields;
+use aspen_protocol::{Consistency, ErrorReply, RowFields, ScanRequest, Validated};
+use aspen_tables::row::{epoch_of, select_fields};
 
 use crate::cross_shard::wait_for_writers;
 use crate::if_blocked::IfBlocked;
@@ -158,27 +160,65 @@ pub fn page(view: &dyn View, header: Header, request: &ScanRequest) -> Result<Pa
     let mut items = vec![];
     let mut bytes = 0;
     let mut more = false;
-    let mut selected = vec![];
+    let mut keys = 0;
+    let mut run = Run::default();
     view.scan(&request.range, request.reverse, &mut |key, mut record| {
         if request.keys_only {
             record.value = Value::new([]).expect("an empty value is allowed");
         }
+        // A whole row counts even if few of its fields are selected, which bounds the work.
         bytes += key.len() + record.value.as_bytes().len();
         // A page has at least one item, however large, so that a scan always makes progress.
-        if items.len() >= limit || (bytes > bytes_max && !items.is_empty()) {
+        let count = items.len() + usize::from(run.last.is_some());
+        if count >= limit || (bytes > bytes_max && keys > 0) {
             more = true;
             return false;
         }
-        // The whole row has counted toward the limit, which therefore bounds this work too.
-        if let Some(fields) = request.fields {
-            selected.clear();
-            if select_fields(record.value.as_bytes(), fields, &mut selected).is_some() {
-                record.value = Value::new(&selected[..]).unwrap_or(record.value);
-            }
-        }
+        keys += 1;
+        let record = match request.fields {
+            Some(fields) => match run.push(key, record, fields) {
+                Ok(()) => return true,
+                Err(record) => record,
+            },
+            None => record,
+        };
+        items.extend(run.finish());
         let key = Key::new(key).expect("stored keys are within the limit");
         items.push(Item { key, record });
         true
     })?;
-    Ok(Page { revision: header.revision, items, more })
+    items.extend(run.finish());
+    Ok(Page { revision: header.revision, items, more, keys })
+}
+
+/// Adjacent rows that become one item; see [`RowFields`].
+#[derive(Default)]
+struct Run {
+    rows: Vec<u8>,
+    last_key: Vec<u8>,
+    last: Option<Record>,
+}
+
+impl Run {
+    /// Appends the selected fields of a row, or returns a record that is not a current row.
+    fn push(&mut self, key: &[u8], record: Record, fields: RowFields) -> Result<(), Record> {
+        let stored = record.value.as_bytes();
+        let is_current = epoch_of(stored).is_some_and(|epoch| epoch >= fields.since);
+        if !is_current || select_fields(stored, fields.selected, &mut self.rows).is_none() {
+            return Err(record);
+        }
+        self.last_key.clear();
+        self.last_key.extend_from_slice(key);
+        self.last = Some(record);
+        Ok(())
+    }
+
+    fn finish(&mut self) -> Option<Item> {
+        const { assert!(SCAN_PAGE_BYTES <= VALUE_BYTES_MAX) };
+        let last = self.last.take()?;
+        let key = Key::new(&self.last_key[..]).expect("stored keys are within the limit");
+        let value = Value::new(&self.rows[..]).expect("a run is no larger than a page or a value");
+        self.rows.clear();
+        Some(Item { key, record: Record { value, ..last } })
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aspen::commands::table::export::{Encoder, Export, run_with};
 use aspen::failure::Failure;
 use aspen_arrow::{Batcher, Survey};
-use aspen_client::tables::{Descriptor, Query};
+use aspen_client::tables::{Descriptor, Projection, Query};
 use aspen_client::{Client, Snapshot};
 use aspen_import::Columnar;
 use datafusion::arrow::array::RecordBatch;
@@ -22,8 +22,9 @@ const ROW_GROUP_BYTES: usize = 64 << 20;
 pub async fn export(client: &Client, options: &Export, format: Columnar) -> Result<(), Failure> {
     let encoder = async |snapshot: &Snapshot, table: Arc<Descriptor>| {
         let mut survey = Survey::new(table.clone(), &[])?;
-        if survey.fields().is_some() {
-            let mut rows = snapshot.fields_of_rows(&table, &Query::rows([]), survey.fields())?;
+        if let Some(fields) = survey.fields() {
+            let mut rows =
+                snapshot.projected_rows(&table, &Query::rows([]), Projection::Fields(fields))?;
             while let Some(page) = rows.next_page().await? {
                 for item in page {
                     survey.add(item.record.value.as_bytes())?;

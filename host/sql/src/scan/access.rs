@@ -7,9 +7,11 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
 
-use aspen_client::tables::{Descriptor, FieldValue, Index, IndexKind, Query, RowCursor};
+use aspen_client::tables::{
+    Descriptor, FieldValue, Index, IndexKind, Projection, Query, RowCursor,
+};
 use aspen_client::{Error, ErrorKind, Item, KeyRange, Snapshot};
 use aspen_tables::layout::{self, TABLE_PREFIX};
 use futures::stream::{self, BoxStream};
@@ -153,7 +155,7 @@ impl Access {
     /// Reads the rows. Those of a table may have only the fields whose bits are in `fields`.
     pub fn pages(
         self,
-        reads: Arc<Reads>,
+        reads: &Reads,
         table: &Table,
         fields: u64,
     ) -> BoxStream<'static, Result<Vec<Item>, Error>> {
@@ -161,7 +163,9 @@ impl Access {
         let descriptor = table.descriptor.clone();
         let open = move |query: Query| {
             let opened = match &descriptor {
-                Some(table) => cursor(&snapshot, table, &query, fields).map(row_pages),
+                Some(table) => {
+                    cursor(&snapshot, table, &query, Projection::Fields(fields)).map(row_pages)
+                }
                 None => Ok(key_pages(&snapshot, &query)),
             };
             opened.unwrap_or_else(|error| stream::iter([Err(error)]).boxed())
@@ -172,8 +176,7 @@ impl Access {
             Some(first) => stream::iter([first]).chain(rest).boxed(),
             None => stream::empty().boxed(),
         });
-        let count = move |page: &Vec<Item>| _ = reads.rows.fetch_add(page.len() as u64, Relaxed);
-        pages.inspect_ok(count).boxed()
+        pages.boxed()
     }
 
     fn primary(table: &Table, conditions: &Conditions, keys: &JoinKeys) -> Access {
@@ -281,7 +284,9 @@ impl Access {
             }
             let mut counts = vec![];
             for query in queries {
-                counts.push(cursor(&reads.snapshot, table, query, 0)?.count(limit - count));
+                counts.push(
+                    cursor(&reads.snapshot, table, query, Projection::Keys(limit - count))?.count(),
+                );
             }
             count += futures::future::try_join_all(counts).await?.into_iter().sum::<usize>();
         }
@@ -304,7 +309,7 @@ fn cursor(
     snapshot: &Snapshot,
     table: &Arc<Descriptor>,
     query: &Query,
-    fields: u64,
+    projection: Projection,
 ) -> Result<RowCursor, Error> {
     let integer = |bound: &Bound<FieldValue>| match bound {
         Bound::Included(FieldValue::Integer(number)) => Some(*number),
@@ -314,9 +319,9 @@ fn cursor(
     let upper = integer(&query.selection.upper);
     if query.index.is_none() && query.selection.equal.is_empty() && lower.or(upper).is_some() {
         let tags = lower.unwrap_or(i128::MIN)..=upper.unwrap_or(i128::MAX);
-        return snapshot.rows_of_tags(table, tags, Some(fields));
+        return snapshot.rows_of_tags(table, tags, projection);
     }
-    snapshot.fields_of_rows(table, query, Some(fields))
+    snapshot.projected_rows(table, query, projection)
 }
 
 fn row_pages(cursor: RowCursor) -> BoxStream<'static, Result<Vec<Item>, Error>> {

@@ -3,8 +3,10 @@
 use std::cmp::Reverse;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use async_trait::async_trait;
+use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::stats::Precision;
@@ -195,21 +197,30 @@ impl ExecutionPlan for ScanExec {
         Ok(Arc::new(Statistics::new_unknown(&self.schema()).with_num_rows(self.rows)))
     }
 
-    fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+    fn execute(&self, _: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let scan = self.clone();
         // Nothing happens before the first poll. By then, a join has read its build side.
         let open = async move {
             let access = scan.choose_access().await?;
-            let pages = access.pages(scan.reads.clone(), &scan.table, mask(&scan.projection));
+            let pages = access.pages(&scan.reads, &scan.table, mask(&scan.projection));
             Result::<_>::Ok(pages.ready_chunks(PAGES_PER_BATCH).map(move |pages| {
                 let mut items = vec![];
                 for page in pages {
                     items.append(&mut page.map_err(failed)?);
                 }
-                scan.table.batch(&items, &scan.projection, scan.schema())
+                let batch = scan.table.batch(&items, &scan.projection, scan.schema())?;
+                scan.reads.rows.fetch_add(batch.num_rows() as u64, Relaxed);
+                Result::<_>::Ok(batch)
             }))
         };
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), stream::once(open).try_flatten())))
+        // A page may have more rows than a batch should.
+        let rows = context.session_config().batch_size();
+        let split = move |batch: RecordBatch| {
+            let starts = (0..batch.num_rows()).step_by(rows);
+            stream::iter(starts.map(move |at| Ok(batch.slice(at, rows.min(batch.num_rows() - at)))))
+        };
+        let batches = stream::once(open).try_flatten().map_ok(split).try_flatten();
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches)))
     }
 }
 

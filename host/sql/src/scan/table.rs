@@ -21,6 +21,9 @@ use crate::value::types::Type;
 /// The name of the table of plain keys. No other name starts with an underscore.
 pub const KEYS: &str = "_keys";
 
+/// The stored encoding of null (RFC 8949, 3.3).
+const NULL: u8 = 0xf6;
+
 const KEY_COLUMNS: [(&str, Type); 8] = [
     ("key", Type::Text),
     ("value", Type::Text),
@@ -93,31 +96,34 @@ impl Table {
             builders[*at] = Some(Builder::new(&self.columns[*at].1, items.len()));
         }
         let fields = mask(projection);
+        let mut count = 0;
         for item in items {
-            let mut pushed = Ok(());
-            let mut push = |at: usize, datum: Datum| {
-                if let Some(builder) = &mut builders[at]
-                    && let Err(error) = builder.push(&datum)
-                {
-                    pushed = Err(error);
-                }
-            };
             let Some(table) = &self.descriptor else {
-                projection.iter().for_each(|at| push(*at, key_column(item, *at)));
-                pushed?;
+                for (at, builder) in builders.iter_mut().enumerate() {
+                    builder.as_mut().map(|it| it.push(&key_column(item, at))).transpose()?;
+                }
+                count += 1;
                 continue;
             };
-            let read = read_fields(table, item.record.value.as_bytes(), fields, |at, encoded| {
-                push(at, decode(&table.fields[at].ty, &self.columns[at].1, encoded));
-            });
-            read.map_err(|error| {
-                let remedy = format!("run `aspen table check {}`", table.name);
-                failed(Failure::other(format!("{}: {error}; {remedy}", item.key)))
-            })?;
-            pushed?;
+            let mut rows = item.record.value.as_bytes();
+            loop {
+                let read = read_fields(table, &mut rows, fields, |at, encoded| {
+                    let ty = &self.columns[at].1;
+                    let builder = builders[at].as_mut();
+                    builder.and_then(|it| decode(&table.fields[at].ty, ty, encoded, it)).is_some()
+                });
+                read.map_err(|error| {
+                    let remedy = format!("run `aspen table check {}`", table.name);
+                    failed(Failure::other(format!("near {}: {error}; {remedy}", item.key)))
+                })?;
+                count += 1;
+                if rows.is_empty() {
+                    break;
+                }
+            }
         }
         let arrays = projection.iter().filter_map(|at| builders[*at].take()).map(Builder::finish);
-        let options = RecordBatchOptions::new().with_row_count(Some(items.len()));
+        let options = RecordBatchOptions::new().with_row_count(Some(count));
         Ok(RecordBatch::try_new_with_options(schema, arrays.collect(), &options)?)
     }
 
@@ -192,34 +198,46 @@ fn key_column(Item { key, record }: &Item, column: usize) -> Datum {
     }
 }
 
-/// Decodes a stored value that has been checked against the type of its field.
-fn decode(field: &FieldType, ty: &Type, mut encoded: &[u8]) -> Datum {
-    if *ty != Type::Json {
-        return take(ty, &mut encoded);
-    }
-    match field.take(&mut encoded) {
-        Ok(FieldValue::Null) | Err(_) => Datum::Null,
-        Ok(mut value) => {
+/// Appends a stored value to its column. Returns `None` unless it has the type of its field.
+#[inline]
+fn decode(field: &FieldType, ty: &Type, mut encoded: &[u8], column: &mut Builder) -> Option<()> {
+    let datum = match (ty, encoded) {
+        (_, [NULL]) => matches!(field, FieldType::Option(_)).then_some(Datum::Null)?,
+        // Most text is short, so copying it twice would double its cost.
+        (Type::Text, _) => match Token::read(&mut encoded).ok()? {
+            Token::Text(text) => return column.push_text(text).ok(),
+            _ => return None,
+        },
+        (Type::Json, _) => {
+            let mut value = field.take(&mut encoded).ok()?;
             field.shorten_floats(&mut value);
             value.to_string().into()
         }
-    }
+        _ => take(ty, &mut encoded)?,
+    };
+    column.push(&datum).ok()
 }
 
-fn take(ty: &Type, encoded: &mut &[u8]) -> Datum {
-    let token = Token::read(encoded).unwrap_or(Token::Null);
-    match (token, ty) {
-        (Token::Bool(value), _) => value.into(),
-        (Token::Float(number), _) => number.into(),
-        (Token::Decimal(number), _) => Numeric::new(number.mantissa(), number.scale() as u8).into(),
-        (Token::Bytes(bytes), _) => bytes.to_vec().into(),
-        (Token::Text(text), Type::Date) => date_of(text).map(midnight).into(),
-        (Token::Text(text), Type::Enum(cases)) => cases.position(text).into(),
-        (Token::Text(text), _) => text.into(),
-        (Token::Array(length), Type::Array(element)) => {
-            Datum::Array((0..length).map(|_| take(element, encoded)).collect())
+#[inline]
+fn take(ty: &Type, encoded: &mut &[u8]) -> Option<Datum> {
+    Some(match (Token::read(encoded).ok()?, ty) {
+        (Token::Null, _) => Datum::Null,
+        (Token::Bool(value), Type::Boolean) => value.into(),
+        (Token::Float(number), Type::Real | Type::Double) => number.into(),
+        (Token::Decimal(number), Type::Numeric(_)) => {
+            Numeric::new(number.mantissa(), number.scale() as u8).into()
         }
-        (_, Type::Numeric(_)) => token.to_integer().map(|number| Numeric::new(number, 0)).into(),
-        _ => token.to_integer().map(|number| number as i64).into(),
-    }
+        (Token::Bytes(bytes), Type::Bytea | Type::Uuid) => bytes.to_vec().into(),
+        (Token::Text(text), Type::Date) => midnight(date_of(text)?).into(),
+        (Token::Text(text), Type::Enum(cases)) => cases.position(text)?.into(),
+        (Token::Text(text), Type::Text) => text.into(),
+        (Token::Array(length), Type::Array(element)) => {
+            Datum::Array((0..length).map(|_| take(element, encoded)).collect::<Option<_>>()?)
+        }
+        (token, Type::Numeric(0)) => Numeric::new(token.to_integer()?, 0).into(),
+        (token, Type::Integer | Type::BigInt | Type::TimestampTz) => {
+            i64::try_from(token.to_integer()?).ok()?.into()
+        }
+        _ => return None,
+    })
 }

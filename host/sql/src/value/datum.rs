@@ -222,10 +222,7 @@ impl Builder {
                 _ => datum.interval().pack(),
             }),
             Values::Floats(values) => values.append_value(canonical(datum.float(), &self.ty)?),
-            Values::Texts(values) => {
-                check_size(values.values_slice().len() + datum.text().len())?;
-                values.append_value(datum.text());
-            }
+            Values::Texts(_) => self.push_text(datum.text())?,
             Values::Bytes(values) => {
                 check_size(values.values_slice().len() + datum.bytes().len())?;
                 values.append_value(datum.bytes());
@@ -238,6 +235,14 @@ impl Builder {
                 nulls.append_non_null();
             }
         }
+        Ok(())
+    }
+
+    /// Appends a value to an array of text.
+    pub fn push_text(&mut self, text: &str) -> Result<()> {
+        let Values::Texts(values) = &mut self.values else { Datum::from(text).mismatch() };
+        check_size(values.values_slice().len() + text.len())?;
+        values.append_value(text);
         Ok(())
     }
 

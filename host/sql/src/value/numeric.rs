@@ -89,6 +89,7 @@ impl Numeric {
     }
 
     /// Returns the digits at another scale. Ties are rounded away from zero.
+    #[inline]
     pub fn digits_at(self, scale: u8) -> Result<i256> {
         let digits = if scale == self.scale {
             self.digits
@@ -97,8 +98,8 @@ impl Numeric {
         } else {
             self.round(scale.into(), RoundingMode::HalfUp)?.digits
         };
-        let limit = POWERS_OF_TEN[DIGITS_MAX];
-        if digits >= limit || digits <= limit.wrapping_neg() {
+        // The first test is cheaper, and almost always decides.
+        if digits.to_i128().is_none() && digits.wrapping_abs() >= POWERS_OF_TEN[DIGITS_MAX] {
             return Err(overflow());
         }
         Ok(digits)
