@@ -5,6 +5,7 @@
 
 pub mod table;
 mod conditions;
+pub mod cache;
 pub mod access;
 mod keys;
 pub mod exec;

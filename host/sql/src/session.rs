@@ -32,10 +32,14 @@ use crate::engine::{Engine, Joins, Prepared};
 use crate::error::{Result, invalid, is_from_cluster, is_out_of_memory, to_failure, unsupported};
 use crate::output::{Format, Printer};
 use crate::scan::access::Reads;
+use crate::scan::cache::TableCache;
 use crate::scan::table::{KEYS, Table};
 
 /// Maximum size of the statements on standard input.
 const SCRIPT_BYTES_MAX: u64 = 16 << 20;
+
+/// One part in this many of the memory is for the tables that a statement reads repeatedly.
+const CACHE_DIVISOR: usize = 4;
 
 /// The most tokens in a statement. A chain of operators becomes a tree of that depth.
 const TOKENS_MAX: usize = 100_000;
@@ -248,13 +252,21 @@ impl Session {
         let mut catalog = self.find_tables(query).await?;
         let ranges = Vec::from_iter(catalog.tables.iter().map(|(_, table)| table.range()));
         let snapshot = self.client.snapshot(&ranges, self.at).await?;
-        let reads = Arc::new(Reads { snapshot: snapshot.clone(), rows: 0.into() });
+        let cache_bytes = self.memory / CACHE_DIVISOR;
+        let reads = Arc::new(Reads {
+            snapshot: snapshot.clone(),
+            rows: 0.into(),
+            cache: TableCache::new(cache_bytes),
+        });
         let bar = progress_bar("{spinner} {human_pos} rows read, {elapsed}");
         // A task of its own continues while the statement computes, or waits for its reader.
         let background = SpawnedTask::spawn(keep_alive(reads.clone(), bar.clone()));
 
-        let engine =
-            Engine { reads: reads.clone(), memory: self.memory, running: self.running.clone() };
+        let engine = Engine {
+            reads: reads.clone(),
+            memory: self.memory - cache_bytes,
+            running: self.running.clone(),
+        };
         let run = async {
             // A schema may have changed before the snapshot was opened.
             for (_, table) in &mut catalog.tables {

@@ -14,9 +14,11 @@ use aspen_client::tables::{
 };
 use aspen_client::{Error, ErrorKind, Item, KeyRange, Snapshot};
 use aspen_tables::layout::{self, TABLE_PREFIX};
+use aspen_tables::row::read_fields;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 
+use super::cache::TableCache;
 use super::conditions::{Allowed, Conditions};
 use super::table::Table;
 
@@ -47,6 +49,7 @@ pub struct Reads {
     pub snapshot: Snapshot,
     /// The number of rows that have been read, for progress reports.
     pub rows: AtomicU64,
+    pub cache: TableCache,
 }
 
 /// The combinations of values in some columns that a join needs.
@@ -116,6 +119,15 @@ impl Access {
         Ok(fallback)
     }
 
+    pub fn is_full_scan(&self) -> bool {
+        self.equal.is_empty() && self.bounded.is_none()
+    }
+
+    /// Returns true if a few requests are expected to return few rows.
+    pub fn is_lookup(&self) -> bool {
+        !self.equal.is_empty() && self.queries.len() <= FREE_REQUESTS
+    }
+
     /// Returns a key by which accesses sort from the widest to the narrowest.
     pub fn narrowness(&self) -> (bool, bool, usize, bool) {
         (self.queries.is_empty(), self.is_unique, self.equal.len(), self.bounded.is_some())
@@ -136,8 +148,7 @@ impl Access {
         }
         // A table with a longer key is usually the child of one with a shorter key.
         let rows = LARGE_TABLE_ROWS * descriptor.key.len();
-        let is_narrowed = !self.equal.is_empty() || self.bounded.is_some();
-        Ok(if is_narrowed { rows / RANGE_DIVISOR } else { rows })
+        Ok(if self.is_full_scan() { rows } else { rows / RANGE_DIVISOR })
     }
 
     /// Returns the text that `EXPLAIN` shows.
@@ -278,6 +289,25 @@ impl Access {
         limit: usize,
     ) -> Result<usize, Error> {
         let mut count = 0;
+        if let [all] = &self.queries[..]
+            && all.index.is_none()
+            && limit > COUNTED_ROWS_MAX
+        {
+            // Many rows without their fields are cheaper to fetch than their keys.
+            let mut rows = cursor(&reads.snapshot, table, all, Projection::Fields(0))?;
+            while count < limit
+                && let Some(page) = rows.next_page().await?
+            {
+                for item in page {
+                    let mut run = item.record.value.as_bytes();
+                    while !run.is_empty() {
+                        read_fields(table, &mut run, 0, |_, _| true)?;
+                        count += 1;
+                    }
+                }
+            }
+            return Ok(count);
+        }
         for queries in self.queries.chunks(CONCURRENT_LOOKUPS) {
             if count >= limit {
                 break;

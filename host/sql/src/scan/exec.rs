@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Poll, ready};
 
+use aspen_client::{Error, Item};
 use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -21,6 +23,7 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PhysicalExpr, PlanProperties,
     StatisticsArgs,
 };
+use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::access::{Access, JoinKeys, Reads};
@@ -66,6 +69,7 @@ impl TableProvider for Provider {
         let reads = session.config().get_extension::<Reads>();
         let reads = reads.ok_or_else(|| internal_datafusion_err!("the session has no snapshot"))?;
         let projection = projection.map_or_else(|| (0..table.columns.len()).collect(), Vec::from);
+        reads.cache.expect(table.name(), mask(&projection));
         let conditions = Conditions::new(&table, filters);
         let access = Access::best(&table, &conditions, &JoinKeys::default());
         let rows = match session.config().get_extension::<NeedsSizes>() {
@@ -152,13 +156,59 @@ impl ScanExec {
         Some(JoinKeys { columns: join.columns.iter().map(|(_, column)| *column).collect(), rows })
     }
 
-    async fn choose_access(&self) -> Result<Access> {
+    /// Returns the rows, from the cache or from the cluster.
+    async fn open(self) -> Result<BoxStream<'static, Result<RecordBatch>>> {
         let mut candidates = vec![self.access.clone()];
         for keys in self.joins.iter().filter_map(|join| self.keys_of(join)) {
             candidates.push(Access::best(&self.table, &self.conditions, &keys));
         }
         candidates.sort_by_key(|access| Reverse(access.narrowness()));
-        Access::choose(&self.reads, &self.table, &self.conditions, candidates).await.map_err(failed)
+
+        let cache = &self.reads.cache;
+        let needed = mask(&self.projection);
+        if !candidates[0].is_lookup()
+            && let Some((batches, columns)) = cache.get(self.table.name(), needed)
+        {
+            return Ok(stream::iter(batches).map(move |all| self.project(&all, columns)).boxed());
+        }
+
+        let access = Access::choose(&self.reads, &self.table, &self.conditions, candidates);
+        let access = access.await.map_err(failed)?;
+        let mut filling = access.is_full_scan().then(|| cache.start(self.table.name())).flatten();
+        let columns = filling.as_ref().map_or(needed, |filling| filling.columns);
+        let mut pages =
+            access.pages(&self.reads, &self.table, columns).ready_chunks(PAGES_PER_BATCH);
+        let batches = stream::poll_fn(move |context| {
+            let (cache, name) = (&self.reads.cache, self.table.name());
+            let Some(pages) = ready!(pages.poll_next_unpin(context)) else {
+                filling.take().into_iter().for_each(|filling| cache.finish(name, filling));
+                return Poll::Ready(None);
+            };
+            let batch = self.convert(pages, columns);
+            filling = filling.take().and_then(|it| cache.add(name, it, batch.as_ref().ok()?));
+            Poll::Ready(Some(batch.and_then(|batch| self.project(&batch, columns))))
+        });
+        Ok(batches.boxed())
+    }
+
+    /// Converts pages to a batch with the columns that have a bit.
+    fn convert(&self, pages: Vec<Result<Vec<Item>, Error>>, columns: u64) -> Result<RecordBatch> {
+        let mut items = vec![];
+        for page in pages {
+            items.append(&mut page.map_err(failed)?);
+        }
+        let positions =
+            Vec::from_iter((0..self.table.columns.len()).filter(|at| columns >> at & 1 == 1));
+        let schema = Arc::new(self.table.schema().project(&positions)?);
+        let batch = self.table.batch(&items, &positions, schema)?;
+        self.reads.rows.fetch_add(batch.num_rows() as u64, Relaxed);
+        Ok(batch)
+    }
+
+    /// Selects this scan's columns from a batch with those that have a bit.
+    fn project(&self, batch: &RecordBatch, columns: u64) -> Result<RecordBatch> {
+        let earlier_columns = |at: &usize| (columns & ((1 << at) - 1)).count_ones() as usize;
+        Ok(batch.project(&Vec::from_iter(self.projection.iter().map(earlier_columns)))?)
     }
 }
 
@@ -198,21 +248,8 @@ impl ExecutionPlan for ScanExec {
     }
 
     fn execute(&self, _: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let scan = self.clone();
         // Nothing happens before the first poll. By then, a join has read its build side.
-        let open = async move {
-            let access = scan.choose_access().await?;
-            let pages = access.pages(&scan.reads, &scan.table, mask(&scan.projection));
-            Result::<_>::Ok(pages.ready_chunks(PAGES_PER_BATCH).map(move |pages| {
-                let mut items = vec![];
-                for page in pages {
-                    items.append(&mut page.map_err(failed)?);
-                }
-                let batch = scan.table.batch(&items, &scan.projection, scan.schema())?;
-                scan.reads.rows.fetch_add(batch.num_rows() as u64, Relaxed);
-                Result::<_>::Ok(batch)
-            }))
-        };
+        let open = self.clone().open();
         // A page may have more rows than a batch should.
         let rows = context.session_config().batch_size();
         let split = move |batch: RecordBatch| {

@@ -3,7 +3,7 @@
 //! The rules are those of the PostgreSQL manual, section 9.9, and of its `timestamp.c`.
 
 use aspen_tables::scalar::TIMESTAMP_MICROS;
-use chrono::{DateTime, Datelike, Months, NaiveDate, NaiveDateTime, NaiveTime};
+use chrono::{DateTime, Datelike, Months, NaiveDate, NaiveDateTime};
 use datafusion::arrow::datatypes::i256;
 
 use crate::error::{Result, invalid, out_of_range};
@@ -138,7 +138,7 @@ pub fn micros(time: NaiveDateTime) -> i64 {
 }
 
 pub fn midnight(date: NaiveDate) -> i64 {
-    micros(date.and_time(NaiveTime::MIN))
+    i64::from(date.to_epoch_days()) * DAY
 }
 
 /// Returns the start of a day, if it exists.

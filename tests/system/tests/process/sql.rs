@@ -188,7 +188,7 @@ fn process_sql_joins_a_few_rows_with_a_large_table_without_scanning_it() {
 }
 
 #[test]
-fn process_sql_reads_each_side_of_a_large_join_once() {
+fn process_sql_fetches_a_table_once_for_both_sides_of_a_large_join() {
     let node = purchases(3, 3_000);
     for (from, count) in [
         ("purchase a join purchase b on a.cents = b.code - 3000 and a.item = b.item", 3_000),
@@ -197,7 +197,7 @@ fn process_sql_reads_each_side_of_a_large_join_once() {
         ("purchase a where exists (select 1 from purchase where cents > a.code - 2)", 1),
     ] {
         let (found, read) = cost(&node, &format!("select count(*) from {from}"));
-        assert!(found == count.to_string() && read <= 6_000, "{from}: {found}, {read} rows read");
+        assert!(found == count.to_string() && read <= 3_000, "{from}: {found}, {read} rows read");
     }
 }
 
