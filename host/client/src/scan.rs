@@ -37,6 +37,7 @@ use std::task::{Context, Poll, ready};
 use aspen_core::ids::{Revision, ShardId};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::{SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES};
+use aspen_core::placement::ShardRouter;
 use aspen_core::view::Item;
 use aspen_core::view::Record;
 use aspen_protocol::{ScanToken, WatchToken};
@@ -81,6 +82,9 @@ pub struct Scan {
     heads: BTreeMap<Key, (usize, Record)>,
     /// The last key returned.
     last: Option<Key>,
+    /// The last key returned from each shard of a layout, in a scan for runs of rows. Those of
+    /// different shards overlap, so no single key says which rows have been returned.
+    runs: Option<(ShardRouter, BTreeMap<ShardId, Key>)>,
     at: ReadAt,
     /// The view that `sources` read, if any.
     view: Option<Arc<View>>,
@@ -225,6 +229,10 @@ impl Scan {
 
     /// Continues after the last entry returned, with the shards of the current layout.
     fn reroute(&mut self, client: Client) {
+        // A scan for runs starts again with single rows, and omits those that it has returned.
+        if self.options.fields.take().is_some() {
+            self.last = None;
+        }
         self.view = self.view.as_ref().map(|view| view.successor(&client));
         let client = self.view.as_ref().map_or(client, |view| view.client().clone());
         let rest = self.rest();
@@ -282,6 +290,7 @@ impl Scan {
             sources,
             heads: BTreeMap::new(),
             last: None,
+            runs: options.fields.map(|_| (client.router(), BTreeMap::new())),
             at,
             view,
             open_view: None,
@@ -297,6 +306,22 @@ impl Scan {
     /// `FailedPrecondition` if the snapshot expired because its node stopped or the scan was idle
     /// for a minute. Restart the scan, or resume from its token.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Item>>, Error> {
+        while let Some(mut items) = self.next_merged_page().await? {
+            if let Some((router, returned)) = &self.runs
+                && self.options.fields.is_none()
+            {
+                items.retain(|item| {
+                    Some(&item.key) > returned.get(&router.shard(item.key.as_bytes()))
+                });
+            }
+            if !items.is_empty() {
+                return Ok(Some(items));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn next_merged_page(&mut self) -> Result<Option<Vec<Item>>, Error> {
         poll_fn(|context| self.poll_heads(context)).await?;
         let mut items = vec![];
         let mut bytes = 0;
@@ -371,6 +396,11 @@ impl Scan {
         let (key, (at, record)) =
             if self.reverse { self.heads.pop_last() } else { self.heads.pop_first() }?;
         self.left = left;
+        if let Some((router, returned)) = &mut self.runs
+            && self.options.fields.is_some()
+        {
+            returned.insert(router.shard(key.as_bytes()), key.clone());
+        }
         Some((Item { key, record }, !self.next_head(at) && !self.sources[at].is_exhausted()))
     }
 

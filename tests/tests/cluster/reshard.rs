@@ -44,7 +44,7 @@ async fn job(client: &Client) -> Reshard {
 }
 
 /// Reshards with a new client, so that the test's clients must discover the change.
-async fn reshard(cluster: &Cluster, shards: u16) {
+pub async fn reshard(cluster: &Cluster, shards: u16) {
     let client = cluster.client().await;
     client.admin().reshard(shards).await.unwrap();
     until("the reshard ends", async || !job(&client).await.is_running()).await;

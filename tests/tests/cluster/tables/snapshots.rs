@@ -1,14 +1,17 @@
-//! Snapshots of tables during a migration, and while nodes fail.
+//! Snapshots of tables during a migration or a reshard, and while nodes fail.
 
-use aspen_client::tables::{Query, Row};
+use aspen_client::tables::{ImportMode, Projection, Query, Row};
 use aspen_client::{ReadAt, ShardId, Snapshot};
 use aspen_core::placement::descriptor_key;
 use aspen_node::Timing;
 use aspen_tables::guest::Operation::Insert;
+use aspen_tables::row::read_fields;
+use aspen_tables::value::Value;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::tables::{INDEXES, ITEM, execute, row, schema};
 
-use super::{start, upload};
+use super::{named, start, upload};
+use crate::cluster::reshard::reshard;
 
 /// Returns the version of each selected row.
 async fn versions(snapshot: &Snapshot, query: Query) -> Vec<u32> {
@@ -43,6 +46,49 @@ async fn snapshot_has_one_version_in_every_phase_of_a_migration() {
         }
     }
     assert!(stale > 0);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn scan_of_some_fields_returns_each_row_once_across_a_reshard() {
+    const ROWS: u32 = 300;
+    let (cluster, client) = start(&[], 0).await;
+    // Each shard has several pages, and its keys alternate with those of the others.
+    let color = "x".repeat(40_000);
+    let mut rows = vec![];
+    for id in 0..ROWS {
+        let mut values = row(id, &color, None, id);
+        values[0] = format!("shop{id}").into();
+        rows.push(named(values));
+    }
+    assert_eq!(client.tables().import(ITEM, rows, ImportMode::Insert).await.unwrap(), []);
+
+    // A snapshot without ranges holds no views, so its scan must move to the new shards.
+    let snapshot = client.snapshot(&[], ReadAt::Latest).await.unwrap();
+    let table = snapshot.describe(ITEM).await.unwrap();
+    let fields = 1 << table.fields.iter().position(|field| field.name == "id").unwrap();
+    let projection = Projection::Fields(fields);
+    let mut cursor = snapshot.projected_rows(&table, &Query::rows([]), projection).unwrap();
+    let mut items = cursor.next_page().await.unwrap().unwrap();
+    assert!(items[0].record.value.as_bytes().len() < color.len());
+    reshard(&cluster, 2).await;
+    while let Some(page) = cursor.next_page().await.unwrap() {
+        items.extend(page);
+    }
+
+    let mut counts = [0; ROWS as usize];
+    for item in &items {
+        let mut run = item.record.value.as_bytes();
+        while !run.is_empty() {
+            let count = |_, encoded: &[u8]| {
+                let Ok(Value::Integer(id)) = Value::decode(encoded) else { return false };
+                counts[id as usize] += 1;
+                true
+            };
+            read_fields(&table, &mut run, fields, count).unwrap();
+        }
+    }
+    assert_eq!(counts, [1; ROWS as usize]);
     cluster.stop().await;
 }
 
