@@ -31,7 +31,7 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 .PHONY: help demo sql test sim test-system setup test-all engine golden check format spelling dependencies \
   bench bench-peers bench-scale dist release package clients image book correctness sim-release \
   bench-forum bench-pools bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
-  bench-analytics bench-sql bench-languages test-arm system-build system-tools guest-toolchain
+  bench-analytics bench-sql bench-gateway bench-languages test-arm system-build system-tools guest-toolchain
 
 help:
 	@sed -n 's/^## \{0,1\}//p' Makefile
@@ -156,6 +156,11 @@ bench-forum: guest-toolchain
 bench-pools: guest-toolchain
 	cargo build --release --locked --workspace --bin aspen --bin aspen-load
 	python3 benches/suite pools $(if $(BASE),--base $(BASE)) $(ARGS)
+
+##   bench-gateway  compare pgbench through the gateway with pgbench on PostgreSQL
+bench-gateway: guest-toolchain
+	cargo build --release --locked --workspace --bin aspen --bin aspen-load
+	python3 benches/suite gateway $(ARGS)
 
 ##   bench-tpcc   compare with PostgreSQL on examples/tpcc, and write docs/tpcc.md
 ##   bench-transfers  the same for cross-shard transfers, and docs/transfers.md

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import analytics
 import forum
+import gateway
 import growth
 import languages
 import pages
@@ -133,6 +134,14 @@ def parse():
     ).add_argument(
         "parts", nargs="*", metavar="PART", help=f"{', '.join(pools.PARTS)}; all by default")
     command(
+        "gateway", "compare pgbench through the gateway with pgbench on PostgreSQL",
+        data, comparison[0],
+        ("--rounds", positive(int), 5, "number of rounds"),
+        ("--seconds", positive(int), 3, "duration of a measurement"),
+        ("--aspen", path, ROOT / "target/release/aspen", "the server"),
+        ("--load", path, ROOT / "target/release/aspen-load", "Aspen's load generator"),
+    )
+    command(
         "scale", "measure three nodes that have more data than memory", *common,
         ("--keys", positive(int), 20_000_000, "number of keys"),
         ("--memory", positive(int), 2048, "each node's memory in MiB, including the page cache"),
@@ -219,7 +228,7 @@ def main():
     options = parse()
     actions = {
         "run": revisions.compare, "languages": languages.compare, "forum": forum.compare,
-        "pools": pools.compare, "train": train.train,
+        "pools": pools.compare, "gateway": gateway.compare, "train": train.train,
     }
     if action := actions.get(options.command):
         with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:

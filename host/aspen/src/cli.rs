@@ -23,8 +23,8 @@ use crate::commands::function::{
     client_gen, components, fuel_limit, logs, replay_call, sign, timers,
 };
 use crate::commands::{
-    auth, backup, build, calls, changes, cluster, dev, keys, leases, node, sql, status, table,
-    test, top, txn,
+    auth, backup, build, calls, changes, cluster, dev, gateway, keys, leases, node, sql, status,
+    table, test, top, txn,
 };
 use crate::failure::{EXIT_CODES, Failure};
 
@@ -35,7 +35,7 @@ pub const GROUPS: [(&str, &[&str]); 4] = [
         &["put", "get", "delete", "scan", "txn", "watch", "lease", "table", "sql", "data"],
     ),
     ("Functions", &["new", "build", "test", "upload", "call", "query", "function"]),
-    ("Operations", &["dev", "node", "status", "top", "cluster", "backup", "auth"]),
+    ("Operations", &["dev", "node", "gateway", "status", "top", "cluster", "backup", "auth"]),
     ("Tools", &["debug"]),
 ];
 
@@ -132,6 +132,8 @@ pub enum Command {
     Dev(dev::Dev),
     /// Run one node of a cluster.
     Node(node::Node),
+    /// Serve function calls to PostgreSQL drivers on this machine.
+    Gateway(gateway::Gateway),
     /// Show the health of nodes and shards.
     Status(status::Status),
     /// Show a live dashboard of cluster activity.
@@ -337,6 +339,7 @@ impl Cli {
             Command::Function(command) => self.function(command).await,
             Command::Dev(options) => dev::run(options).await,
             Command::Node(options) => node::run(options, self.timeout).await,
+            Command::Gateway(options) => gateway::run(&self.connect, self.timeout, options).await,
             Command::Status(options) if options.watch.is_some() => {
                 self.connected(async |client| status::run(client, options).await).await
             }

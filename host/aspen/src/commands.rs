@@ -15,6 +15,7 @@ pub mod data;
 pub mod debug;
 pub mod dev;
 pub mod function;
+pub mod gateway;
 pub mod keys;
 pub mod leases;
 pub mod node;

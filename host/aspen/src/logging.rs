@@ -37,7 +37,9 @@ impl Log {
         let has_colors = std::io::stderr().is_terminal()
             && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
         let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(has_colors);
-        let (writer, guard) = if matches!(cli.command, Command::Node(_) | Command::Dev(_)) {
+        let is_server =
+            matches!(cli.command, Command::Node(_) | Command::Dev(_) | Command::Gateway(_));
+        let (writer, guard) = if is_server {
             let builder = NonBlockingBuilder::default().buffered_lines_limit(BUFFERED_LINES_MAX);
             let (writer, guard) = builder.finish(std::io::stderr());
             (BoxMakeWriter::new(writer), Some(guard))
@@ -59,9 +61,10 @@ impl Log {
     }
 }
 
-/// Only a production node logs routine events. Functions' log lines could flood its log.
+/// Only production servers log routine events. Functions' log lines could flood its log.
 fn default_filter(cli: &Cli) -> String {
-    let level = if matches!(cli.command, Command::Node(_)) { "info" } else { "warn" };
+    let is_production = matches!(cli.command, Command::Node(_) | Command::Gateway(_));
+    let level = if is_production { "info" } else { "warn" };
     format!("error,aspen={level},aspen::function=off")
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use aspen::cli::parse;
+use aspen::cli::{Command, parse};
 use aspen::process;
 use tokio_real::runtime::Builder;
 
@@ -14,5 +14,9 @@ fn main() -> ExitCode {
     if let Some(code) = cli.run_without_runtime() {
         return code;
     }
-    process::run(&cli, &mut Builder::new_multi_thread(), cli.run())
+    let mut runtime = match &cli.command {
+        Command::Gateway(options) => options.runtime(),
+        _ => Builder::new_multi_thread(),
+    };
+    process::run(&cli, &mut runtime, cli.run())
 }

@@ -49,7 +49,8 @@ fn run_with_log(
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     // A log collector would not parse the plain message.
     if let Err(failure) = &mut done
-        && matches!((&cli.command, &cli.log_format), (Command::Node(_), LogFormat::Json))
+        && matches!(cli.command, Command::Node(_) | Command::Gateway(_))
+        && matches!(cli.log_format, LogFormat::Json)
         && tracing::enabled!(tracing::Level::ERROR)
     {
         let message = std::mem::take(&mut failure.message);

@@ -5,6 +5,7 @@
 //! to a cluster (`aspen-client`), and progress and results (the `aspen` crate).
 //!
 //! Modules in dependency order; each may import only earlier ones:
+//! - `array`: array literals
 //! - `format`: rows as CSV
 //! - `cell`: the value of a CSV cell
 //! - `mapping`: the field that each column becomes
@@ -19,6 +20,7 @@
 // The simulator imports no files.
 #![cfg(not(madsim))]
 
+mod array;
 mod format;
 mod cell;
 mod mapping;
@@ -30,6 +32,7 @@ mod dump_import;
 mod design;
 mod dry_run;
 
+pub use array::split_array;
 pub use cell::CellParser;
 pub use design::{Design, ProposedTable};
 pub use dry_run::DryRun;

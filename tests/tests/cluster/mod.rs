@@ -11,6 +11,7 @@ mod corruption;
 mod divergence;
 mod early_reads;
 mod forwarding;
+mod gateway;
 mod history;
 mod idempotency;
 mod key_value_store;

@@ -5,7 +5,7 @@ use std::fs;
 use crate::lint::sources::{assert_none, root};
 
 /// The `host` crates, each with the name prefixes of its forbidden dependencies.
-const ABSENT: [(&str, &[&str]); 13] = [
+const ABSENT: [(&str, &[&str]); 14] = [
     ("core", &["aspen-", "tokio", "rand", "wasmtime", "rusqlite"]),
     ("store", &["aspen-functions", "aspen-net", "aspen-node", "aspen-client", "wasmtime"]),
     ("functions", &["aspen-store", "aspen-net", "aspen-node", "aspen-client", "tokio"]),
@@ -16,6 +16,7 @@ const ABSENT: [(&str, &[&str]); 13] = [
     ("server", &["aspen-backup", "aspen-toolchain", "clap"]),
     ("backup", &["aspen-server", "aspen-toolchain", "clap"]),
     ("import", &["aspen-store", "aspen-functions", "aspen-node"]),
+    ("gateway", &["aspen-store", "aspen-functions", "aspen-node", "datafusion"]),
     ("toolchain", &["aspen-store", "aspen-node"]),
     ("arrow", &["aspen-store", "aspen-functions", "aspen-node", "datafusion", "parquet"]),
     ("aspen", &["aspen-arrow", "aspen-sql", "arrow", "datafusion", "parquet"]),

@@ -188,6 +188,7 @@ fn limits_page_matches_the_constants() {
         ("Network", "host/net/src/limits.rs"),
         ("Node", "host/node/src/limits.rs"),
         ("Storage", "host/store/src/limits.rs"),
+        ("Gateway", "host/gateway/src/limits.rs"),
     ] {
         let rows = documented(file).into_iter().filter_map(|(doc, code)| {
             let (name, rest) = code.split_once("const ")?.1.split_once(": ")?;

@@ -5,6 +5,7 @@
 
 use std::sync::LazyLock;
 
+use aspen_import::split_array;
 use aspen_tables::scalar::Uuid;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use regex::{Captures, Regex};
@@ -77,7 +78,7 @@ pub fn parse(original: &str, ty: &Type) -> Result<Datum> {
         Type::Uuid => Uuid::try_parse(original).ok().map(|id| Datum::Bytes(id.as_bytes().into())),
         Type::Json => serde_json::from_str::<&RawValue>(text).ok().map(|_| original.into()),
         Type::Enum(cases) => cases.position(original).map(Datum::from),
-        Type::Array(element) => match array(text) {
+        Type::Array(element) => match split_array(text) {
             Some(items) => {
                 let parse_item = |item: Option<String>| match item {
                     Some(text) => parse(&text, element),
@@ -188,40 +189,6 @@ fn quantity(count: &str, unit: &str) -> Option<Interval> {
         micros += (more_days.fract() * DAY as f64 + fraction * sizes[2] as f64).round() as i128;
     }
     Interval::new(months, days, micros).ok()
-}
-
-/// Splits an array of one dimension, such as `{a,"b c",NULL}`.
-fn array(text: &str) -> Option<Vec<Option<String>>> {
-    let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.trim_ascii();
-    let mut items = vec![];
-    while !rest.is_empty() || !items.is_empty() {
-        if let Some(quoted) = rest.strip_prefix('"') {
-            let mut item = String::new();
-            let mut letters = quoted.chars();
-            loop {
-                match letters.next()? {
-                    '"' => break,
-                    '\\' => item.push(letters.next()?),
-                    letter => item.push(letter),
-                }
-            }
-            items.push(Some(item));
-            rest = letters.as_str().trim_ascii_start();
-        } else {
-            let (item, after) = rest.split_at(rest.find(',').unwrap_or(rest.len()));
-            let item = item.trim_ascii_end();
-            if item.is_empty() || item.contains(['{', '}', '"', '\\']) {
-                return None;
-            }
-            items.push((!item.eq_ignore_ascii_case("null")).then(|| item.into()));
-            rest = after;
-        }
-        if rest.is_empty() {
-            break;
-        }
-        rest = rest.strip_prefix(',')?.trim_ascii_start();
-    }
-    Some(items)
 }
 
 fn pattern(text: &str) -> Regex {

@@ -63,6 +63,7 @@ pages! {
     quotas: "docs/operations/quotas.md", CLUSTER;
     managing_tables: "docs/operations/tables.md", &users();
     sql: "docs/guides/sql.md", &users();
+    gateway: "docs/guides/gateway.md", &bank();
     importing_dumps: "docs/guides/importing-dumps.md", &with_postgresql(25434);
     from_postgresql: "docs/guides/from-postgresql.md", &with_postgresql(25433);
     tables: "docs/guides/table-migrations.md", &seats();
@@ -91,6 +92,13 @@ fn users() -> String {
     let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/users.wasm");
     std::fs::write(file, aspen_tests::guests::component("users")).unwrap();
     format!("{CLUSTER}cp '{file}' users.wasm\n")
+}
+
+/// Returns a script that starts a cluster and uploads `examples/bank`.
+fn bank() -> String {
+    let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/bank.wasm");
+    std::fs::write(file, aspen_tests::guests::component("bank")).unwrap();
+    format!("{CLUSTER}aspen upload '{file}' --name bank\n")
 }
 
 /// Returns a script that starts a cluster, then uploads and calls `seats`.

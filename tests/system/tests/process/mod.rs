@@ -20,6 +20,7 @@ mod directory;
 mod forms;
 mod full_disk;
 mod functions;
+mod gateway;
 mod imports;
 mod isolation;
 mod javascript;

@@ -1,0 +1,257 @@
+//! Runs `CALL`, `SELECT` and `LISTEN`.
+//!
+//! Guarantees that a function can write only if `permit_write` has allowed it. Everything else runs
+//! as a query, which the nodes keep from writing even if the cached signature is outdated. Once a
+//! call that may write has been sent, a cancel request is ignored.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aspen_client::{Client, ErrorKind, ReadAt, Val};
+
+use super::portal::{Completion, Prepared, Tag};
+use super::state::{Failure, Session, Step};
+use crate::datum::Datum;
+use crate::error::{Result, SqlError, code};
+use crate::function::{Component, Function, Request};
+use crate::json::call_error;
+use crate::rows::Formats;
+use crate::statement::{Call, Statement};
+
+/// How long a writing call waits for a `Sync` that follows a `Flush`. If none comes, the client is
+/// presumably waiting for the result, and may then send another statement.
+const SYNC_PATIENCE: Duration = Duration::from_millis(250);
+
+const BLOCK_HINT: &str = "A call is its own transaction, and could not be rolled back. Enable \
+    autocommit in the driver. To make several changes atomically, make them in one function.";
+
+const BATCH_HINT: &str = "A call is its own transaction, so a batch of calls would not be atomic. \
+    Send each call separately, or write a function that takes a list.";
+
+/// What else is in the implicit transaction of a statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Company {
+    Alone,
+    Batch,
+    /// Nothing precedes the statement, and the next messages show what follows it.
+    Unknown,
+}
+
+/// One execution of a statement that calls a function.
+pub struct Execution<'a> {
+    pub prepared: &'a Prepared,
+    pub call: &'a Call,
+    pub parameters: &'a [Datum],
+    pub formats: &'a Formats,
+    pub company: Company,
+}
+
+impl Session {
+    /// Runs the statement. If it does not fit the cached signature, tries the current one.
+    pub(super) async fn run_call(&mut self, execution: &Execution<'_>) -> Step<Completion> {
+        let cached = self.component(execution.call).await?;
+        match self.try_call(&cached, execution).await {
+            Err(Failure::Error(error)) => {
+                let current = self.newer_component(execution.call, &cached, error).await?;
+                Box::pin(self.try_call(&current, execution)).await
+            }
+            result => result,
+        }
+    }
+
+    pub(super) async fn component(&self, call: &Call) -> Result<Arc<Component>> {
+        self.cancelable(self.login.shared.component(&call.component)).await?
+    }
+
+    /// Returns the current version of a component if it may avoid `error`, and otherwise the error.
+    pub(super) async fn newer_component(
+        &self,
+        call: &Call,
+        cached: &Component,
+        error: SqlError,
+    ) -> Result<Arc<Component>> {
+        if !error.depends_on_signature() {
+            return Err(error);
+        }
+        match self.cancelable(self.login.shared.current_component(&call.component)).await? {
+            Ok(current) if current.hash != cached.hash => Ok(current),
+            _ => Err(error),
+        }
+    }
+
+    async fn try_call(
+        &mut self,
+        component: &Component,
+        execution: &Execution<'_>,
+    ) -> Step<Completion> {
+        let Execution { prepared, call, parameters, formats, company } = *execution;
+        let function = component.function(call)?;
+        let request = function.arguments(call)?.evaluate(parameters)?;
+        check_output(prepared, function)?;
+
+        let mut may_write = false;
+        if let Statement::Call(_) = prepared.statement {
+            match self.permit_write(function, &request, company).await {
+                Ok(()) => may_write = true,
+                Err(Failure::Error(_)) if function.is_read_only() => {}
+                Err(failure) => return Err(failure),
+            }
+        } else {
+            function.check_selectable(call)?;
+        }
+        if let Statement::Listen { channel, .. } = &prepared.statement {
+            return Ok(Box::pin(self.listen(channel, &request)).await?);
+        }
+
+        let value =
+            if may_write { self.write(&request).await? } else { self.read(&request).await? };
+        let tag = match prepared.statement {
+            Statement::Call(_) => Tag::Other("CALL"),
+            _ => Tag::Select,
+        };
+        let Some(output) = &prepared.output else {
+            return Ok(Completion { rows: Default::default(), tag });
+        };
+        // A `SELECT` of a function without a result has one row without columns.
+        let Some(rows) = output.rows(&value.unwrap_or(Val::Tuple(vec![])), formats) else {
+            self.login.shared.evict(&call.component);
+            if !may_write {
+                return Err(SqlError::result_type_changed().into());
+            }
+            // Every other code would state that the call had no effect.
+            let message = "the call has committed, but a deployment has changed its result's type";
+            return Err(SqlError::new(code::TRANSACTION_RESOLUTION_UNKNOWN, message).into());
+        };
+        Ok(Completion { rows: rows.into(), tag })
+    }
+
+    /// Fails unless the client expects the call to commit on its own.
+    async fn permit_write(
+        &mut self,
+        function: &Function,
+        request: &Request,
+        company: Company,
+    ) -> Step<()> {
+        let refuse = |code, place: &str| {
+            let name = &request.invocation.function;
+            SqlError::new(code, format!("{name} may write, so it cannot run {place}"))
+        };
+        if self.transaction.is_in_block() {
+            let error = refuse(code::ACTIVE_SQL_TRANSACTION, "inside a transaction block");
+            return Err(error.hint(BLOCK_HINT).into());
+        }
+        if self.transaction.settings().default_read_only {
+            return Err(refuse(code::READ_ONLY_SQL_TRANSACTION, "in a read-only session").into());
+        }
+        if self.login.requires_idempotency_keys && request.idempotency_key.is_none() {
+            let error = refuse(code::NULL_VALUE_NOT_ALLOWED, "without an idempotency key");
+            let hint = "This gateway requires the argument idempotency_key => 'KEY'.";
+            return Err(error.hint(hint).into());
+        }
+
+        let is_alone = match company {
+            Company::Alone => true,
+            Company::Batch => false,
+            // A read-only function runs in any case, so it need not wait.
+            Company::Unknown if function.is_read_only() => {
+                self.wire.is_sync_next(Duration::ZERO).await?
+            }
+            Company::Unknown => self.wire.is_sync_next(SYNC_PATIENCE).await?,
+        };
+        if !is_alone {
+            let error = refuse(code::ACTIVE_SQL_TRANSACTION, "in a batch or a pipeline");
+            return Err(error.hint(BATCH_HINT).into());
+        }
+        Ok(())
+    }
+
+    async fn write(&self, request: &Request) -> Result<Option<Val>> {
+        let keyed: Client;
+        let mut client = &self.login.shared.client;
+        if let Some(key) = &request.idempotency_key {
+            keyed = client.with_idempotency_key(key)?;
+            client = &keyed;
+        }
+
+        let call = request.invocation.call(client, vec![]);
+        let reply = match self.transaction.settings().statement_timeout {
+            None => call.await,
+            Some(limit) => tokio::time::timeout(limit, call).await.map_err(|_| {
+                let message = "write outcome is unknown: the statement timeout has elapsed";
+                SqlError::new(code::TRANSACTION_RESOLUTION_UNKNOWN, message)
+            })?,
+        };
+        Ok(reply.map_err(call_error)?.value)
+    }
+
+    async fn read(&mut self, request: &Request) -> Result<Option<Val>> {
+        let client = &self.login.shared.client;
+        let at = match self.transaction.read_at() {
+            Some(at) => at,
+            None => {
+                // Without ranges, this opens no view. It only selects the point in time.
+                let snapshot = Box::pin(client.snapshot(&[], ReadAt::Latest));
+                let at = self.cancelable(snapshot).await??.at();
+                self.transaction.set_snapshot(at);
+                at
+            }
+        };
+        match self.cancelable(request.invocation.query(client, at)).await? {
+            Ok(reply) => Ok(reply.value),
+            Err(error) if at != ReadAt::Latest && error.kind() == ErrorKind::PermissionDenied => {
+                let hint = "This isolation level runs historical queries. READ COMMITTED does not.";
+                Err(call_error(error).hint(hint))
+            }
+            Err(error) => Err(call_error(error)),
+        }
+    }
+
+    async fn listen(&mut self, channel: &str, request: &Request) -> Result<Completion> {
+        if self.transaction.is_in_block() {
+            let message = "LISTEN cannot run inside a transaction block";
+            return Err(SqlError::new(code::ACTIVE_SQL_TRANSACTION, message)
+                .hint("Enable autocommit in the driver."));
+        }
+        let mut subscription = request.invocation.subscribe(&self.login.shared.client);
+        let first = match self.cancelable(subscription.recv()).await? {
+            // The function's own failure is a result, which may change like any other.
+            Err(error)
+                if !matches!(error.kind(), ErrorKind::FunctionError | ErrorKind::FunctionFault) =>
+            {
+                return Err(error.into());
+            }
+            result => result,
+        };
+        self.channels.listen(channel, first, subscription)?;
+        Ok("LISTEN".into())
+    }
+
+    /// Runs work that has no effect, until a cancel request or the statement timeout.
+    async fn cancelable<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+        let canceled = pin!(self.login.backend.canceled.notified());
+        let timed_out = async {
+            match self.transaction.settings().statement_timeout {
+                Some(limit) => tokio::time::sleep(limit).await,
+                None => std::future::pending().await,
+            }
+        };
+        let cause = tokio::select! {
+            biased;
+            done = work => return Ok(done),
+            () = canceled => "user request",
+            () = timed_out => "statement timeout",
+        };
+        Err(SqlError::new(code::QUERY_CANCELED, format!("canceling statement due to {cause}")))
+    }
+}
+
+/// Fails if the function no longer returns the columns that the client expects.
+fn check_output(prepared: &Prepared, function: &Function) -> Result<()> {
+    let is_available = match (&prepared.output, &function.output) {
+        (None, _) => true,
+        (Some(promised), Some(current)) => promised.is_part_of(current),
+        (Some(promised), None) => promised.columns.is_empty(),
+    };
+    if is_available { Ok(()) } else { Err(SqlError::result_type_changed()) }
+}
