@@ -217,7 +217,7 @@ impl Session {
             Statement::CreateView(view) if !view.materialized => self.create_view(view).await,
             Statement::Drop { object_type: ObjectType::View, names, if_exists, .. } => {
                 for name in names {
-                    let name = TableName::new(&name).map_err(to_failure)?.name;
+                    let name = TableName::new(&name).map_err(to_failure)?.stored();
                     if !if_exists && self.views.iter().all(|view| view.name != name) {
                         return Err(Failure::not_found(format!("view {name} does not exist")));
                     }
@@ -237,9 +237,13 @@ impl Session {
 
     /// Defines a view until the command ends.
     async fn create_view(&mut self, view: CreateView) -> Result<(), Failure> {
-        let name = TableName::new(&view.name).map_err(to_failure)?.name;
+        let name = TableName::new(&view.name).map_err(to_failure)?.stored();
         if !view.or_replace && self.views.iter().any(|other| other.name == name) {
             return Err(Failure::usage(format!("view {name} already exists")));
+        }
+        // PostgreSQL would still find the table as `public.NAME`, which here means the view.
+        if descriptor(&self.client, &name, self.at).await.is_ok() {
+            return Err(Failure::usage(format!("table {name} already exists; rename the view")));
         }
         self.find_tables(&view.query).await?;
         let columns = view.columns.iter().map(|column| fold(&column.name)).collect();
@@ -318,14 +322,10 @@ impl Session {
     }
 
     async fn find_table(&self, table: &TableName) -> Result<Table, Failure> {
-        if table.name == KEYS {
+        let name = table.stored();
+        if name == KEYS {
             return Ok(Table::keys());
         }
-        // The import of a dump prefixes a name with its schema, unless that is `public`.
-        let name = match &table.schema {
-            Some(schema) => format!("{schema}_{}", table.name),
-            None => table.name.clone(),
-        };
         let mut found = descriptor(&self.client, &name, self.at).await;
         let kind = found.as_ref().err().map(|failure| failure.kind);
         if matches!(kind, Some(ErrorKind::NotFound | ErrorKind::InvalidArgument)) {

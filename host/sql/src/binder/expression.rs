@@ -9,7 +9,7 @@ use sqlparser::ast::{
 };
 
 use super::casts;
-use super::names::{fold, trim_function, without_collation};
+use super::names::{TableName, fold, trim_function, without_collation};
 use super::relation::used_columns;
 use super::state::Binder;
 use crate::error::{Result, invalid, unsupported};
@@ -183,7 +183,11 @@ impl Binder<'_> {
     fn qualified_column(&self, names: &[Ident]) -> Result<Typed> {
         match names {
             [name] => self.column(None, &fold(name)),
-            [table, name] | [_, table, name] => self.column(Some(&fold(table)), &fold(name)),
+            [table, name] => self.column(Some(&TableName::bare(fold(table))), &fold(name)),
+            [schema, table, name] => {
+                let table = TableName { schema: Some(fold(schema)), name: fold(table) };
+                self.column(Some(&table), &fold(name))
+            }
             _ => Err(unsupported("a name with more than three parts")),
         }
     }
@@ -198,7 +202,7 @@ impl Binder<'_> {
         let array = match (root, dots) {
             (_, []) => self.expression(root)?,
             (ast::Expr::Identifier(table), [AccessExpr::Dot(ast::Expr::Identifier(name))]) => {
-                self.column(Some(&fold(table)), &fold(name))?
+                self.column(Some(&TableName::bare(fold(table))), &fold(name))?
             }
             _ => return Err(refused()),
         };

@@ -13,7 +13,7 @@ use sqlparser::ast::{
 };
 
 use super::function::function_name;
-use super::names::{TableName, fold, is_similar, parts};
+use super::names::{DEFAULT_SCHEMA, TableName, fold, is_similar, parts};
 use super::per_row::{is_selection, is_total};
 use super::relation::{Column, Relation, as_subquery, extend, filter, unnest, used_columns};
 use super::state::Binder;
@@ -159,19 +159,23 @@ impl Binder<'_> {
         Ok(Item::Function { arrays, columns: relation.columns })
     }
 
-    fn table(&mut self, name: TableName) -> Result<Relation> {
+    fn table(&mut self, mut name: TableName) -> Result<Relation> {
         let mut relation = match self.named_query(&name)? {
             Some(relation) => relation,
             None => self.stored_table(&name)?,
         };
+        if self.common_position(&name).is_none() {
+            name.schema.get_or_insert_with(|| DEFAULT_SCHEMA.into());
+        }
         for column in &mut relation.columns {
-            column.table = Some(name.name.clone());
+            column.table = Some(name.clone());
         }
         Ok(relation)
     }
 
     fn stored_table(&mut self, name: &TableName) -> Result<Relation> {
-        let Some((_, table)) = self.catalog.tables.iter().find(|(other, _)| other == name) else {
+        let mut tables = self.catalog.tables.iter();
+        let Some((_, table)) = tables.find(|(other, _)| other.stored() == name.stored()) else {
             self.missing = Some(name.clone());
             return Err(invalid("the table has not been fetched"));
         };
@@ -218,7 +222,7 @@ impl Binder<'_> {
             let Type::Array(element) = array.ty.clone() else { return Err(function.undefined()) };
             let unique = self.names.fresh(name);
             let column = Column::new(name, Typed::new(ident(&unique), *element));
-            columns.push(Column { table: Some(table.clone()), ..column });
+            columns.push(Column { table: Some(TableName::bare(table.clone())), ..column });
             arrays.push((array, unique));
         }
         rename(&mut columns, alias.as_ref())?;
@@ -239,8 +243,8 @@ impl Binder<'_> {
         let (Item::Independent(Relation { columns: added, .. })
         | Item::Lateral(Relation { columns: added, .. })
         | Item::Function { columns: added, .. }) = &right;
-        for table in added.iter().filter_map(|column| column.table.as_ref()) {
-            if left.columns.iter().any(|column| column.table.as_ref() == Some(table)) {
+        for table in added.iter().filter_map(Column::table_name) {
+            if left.columns.iter().any(|column| column.table_name() == Some(table)) {
                 return Err(invalid(format!("table name {table} is used twice; add an alias")));
             }
         }
@@ -371,7 +375,7 @@ fn rename(columns: &mut Vec<Column>, alias: Option<&TableAlias>) -> Result<()> {
     let Some(alias) = alias else { return Ok(()) };
     columns.retain(|column| !column.is_merged);
     for column in columns.iter_mut() {
-        column.table = Some(fold(&alias.name));
+        column.table = Some(TableName::bare(fold(&alias.name)));
     }
     rename_columns(columns, &Vec::from_iter(alias.columns.iter().map(|it| fold(&it.name))))
 }

@@ -4,10 +4,12 @@ use sqlparser::ast::{AccessExpr, Expr, Ident, ObjectName, SelectItem, SetExpr, T
 
 use crate::error::{Result, unsupported};
 
+/// The schema of a table whose name has no prefix.
+pub const DEFAULT_SCHEMA: &str = "public";
+
 /// The name of a table as a statement writes it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TableName {
-    /// `None` for `public`.
     pub schema: Option<String>,
     pub name: String,
 }
@@ -15,13 +17,30 @@ pub struct TableName {
 impl TableName {
     pub fn new(name: &ObjectName) -> Result<TableName> {
         match &parts(name)?[..] {
-            [name] => Ok(TableName { schema: None, name: name.clone() }),
-            [schema, name] => {
-                let schema = Some(schema.clone()).filter(|schema| schema != "public");
-                Ok(TableName { schema, name: name.clone() })
-            }
+            [name] => Ok(TableName::bare(name.clone())),
+            [schema, name] => Ok(TableName { schema: Some(schema.clone()), name: name.clone() }),
             _ => Err(unsupported(format!("the name {name}"))),
         }
+    }
+
+    pub fn bare(name: String) -> TableName {
+        TableName { schema: None, name }
+    }
+
+    /// Returns the name of the table or the view that it means. As in the import of a dump, a
+    /// schema other than `public` is a prefix.
+    pub fn stored(&self) -> String {
+        match self.schema.as_deref() {
+            None | Some(DEFAULT_SCHEMA) => self.name.clone(),
+            Some(schema) => format!("{schema}_{}", self.name),
+        }
+    }
+
+    /// Returns true if a column's qualifier means this item of `FROM`. With a schema, it never
+    /// means an alias or a query in `WITH`, which have none.
+    pub fn is_meant_by(&self, qualifier: &TableName, matches: fn(&str, &str) -> bool) -> bool {
+        matches(&self.name, &qualifier.name)
+            && (qualifier.schema.is_none() || qualifier.schema == self.schema)
     }
 }
 

@@ -26,11 +26,10 @@ impl Binder<'_> {
 
     /// Returns the rows of a query in `WITH` or of a view, if there is one with this name.
     pub fn named_query(&mut self, table: &TableName) -> Result<Option<Relation>> {
-        let has_name = |it: &Definition| table.schema.is_none() && it.name == table.name;
-        let at = self.commons.iter().rposition(|common| has_name(&common.definition));
+        let at = self.common_position(table);
         let common = match at {
             Some(at) => self.commons[at].clone(),
-            None => match self.catalog.views.iter().find(|view| has_name(view)) {
+            None => match self.catalog.views.iter().find(|view| view.name == table.stored()) {
                 Some(view) => Common {
                     definition: view.clone(),
                     is_recursive: false,
@@ -68,6 +67,14 @@ impl Binder<'_> {
         let mut relation = self.finish(relation)?;
         rename_columns(&mut relation.columns, columns)?;
         Ok(Some(relation))
+    }
+
+    /// Finds the innermost query in `WITH` that a name means. A name with a schema means none.
+    pub fn common_position(&self, table: &TableName) -> Option<usize> {
+        if table.schema.is_some() {
+            return None;
+        }
+        self.commons.iter().rposition(|common| common.definition.name == table.name)
     }
 
     /// Binds a query without its `WITH` and `LIMIT`.

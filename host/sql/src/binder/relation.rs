@@ -10,6 +10,7 @@ use datafusion::logical_expr::{
     Aggregate, Expr, Filter, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, ident,
 };
 
+use super::names::TableName;
 use crate::error::Result;
 use crate::functions::typed::Typed;
 
@@ -21,7 +22,8 @@ pub struct Relation {
 
 #[derive(Clone)]
 pub struct Column {
-    pub table: Option<String>,
+    /// Its item of `FROM`, which has a schema only if it is a table or a view without an alias.
+    pub table: Option<TableName>,
     pub name: String,
     /// A column of the plan, or a literal whose type is still unknown.
     pub value: Typed,
@@ -34,6 +36,24 @@ pub struct Column {
 impl Column {
     pub fn new(name: impl Into<String>, value: Typed) -> Column {
         Column { table: None, name: name.into(), value, is_merged: false, key: None }
+    }
+
+    pub fn table_name(&self) -> Option<&str> {
+        self.table.as_ref().map(|table| table.name.as_str())
+    }
+
+    /// Returns true if a reference with this qualifier, or without one, can mean the column.
+    pub fn is_visible(
+        &self,
+        qualifier: Option<&TableName>,
+        matches: fn(&str, &str) -> bool,
+    ) -> bool {
+        match qualifier {
+            Some(qualifier) => {
+                self.table.as_ref().is_some_and(|table| table.is_meant_by(qualifier, matches))
+            }
+            None => !self.is_merged,
+        }
     }
 }
 

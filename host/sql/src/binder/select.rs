@@ -17,7 +17,7 @@ use sqlparser::ast::{
 };
 
 use super::group::{Sets, group, output_column};
-use super::names::{column_name, fold, parts, without_collation};
+use super::names::{TableName, column_name, fold, without_collation};
 use super::relation::{Column, Inputs, Relation, filter, unnest};
 use super::state::{Allows, Binder, Scope, read_only};
 use super::window::{Window, sort_key};
@@ -137,14 +137,12 @@ impl Binder<'_> {
                 SelectItem::QualifiedWildcard(
                     SelectItemQualifiedWildcardKind::ObjectName(name),
                     options,
-                ) if options.to_string().is_empty() => parts(name)?.pop(),
+                ) if options.to_string().is_empty() => Some(TableName::new(name)?),
                 _ => return Err(unsupported(format!("SELECT {item}"))),
             };
             let count = outputs.len();
             for column in &self.scope().columns {
-                let is_selected =
-                    if table.is_some() { column.table == table } else { !column.is_merged };
-                if is_selected {
+                if column.is_visible(table.as_ref(), |one, other| one == other) {
                     outputs.push(Column::new(&column.name, column.value.clone()));
                 }
             }

@@ -12,7 +12,7 @@ use sqlparser::ast::{NamedWindowDefinition, Query};
 use super::names::{TableName, is_similar};
 use super::relation::{Column, Names};
 use crate::engine::Engine;
-use crate::error::{Result, invalid};
+use crate::error::{Result, invalid, unsupported};
 use crate::functions::typed::Typed;
 use crate::scan::table::Table;
 use crate::value::types::Type;
@@ -171,9 +171,13 @@ impl<'a> Binder<'a> {
     }
 
     /// Finds a column, in the innermost scope that has it.
-    pub fn column(&self, table: Option<&str>, name: &str) -> Result<Typed> {
+    pub fn column(&self, table: Option<&TableName>, name: &str) -> Result<Typed> {
         if let Some(found) = self.find_column(table, name, |one, other| one == other)? {
             return Ok(found);
+        }
+        let mut columns = self.scopes.iter().flat_map(|scope| &scope.columns);
+        if table.is_none() && columns.any(|column| column.table_name() == Some(name)) {
+            return Err(unsupported(format!("a reference to the whole row of {name}")));
         }
         if let Some(found) = self.find_column(table, name, is_similar)? {
             return Ok(found);
@@ -181,12 +185,14 @@ impl<'a> Binder<'a> {
 
         let mut known = vec![];
         for column in self.scopes.iter().rev().flat_map(|scope| &scope.columns) {
-            if table.is_none() || column.table.as_deref() == table {
+            if column.is_visible(table, is_similar) {
                 known.push(&*column.name);
             }
         }
         Err(invalid(match table {
-            Some(table) if known.is_empty() => format!("there is no table {table} in FROM"),
+            Some(table) if known.is_empty() => {
+                format!("there is no table {} in FROM", table.stored())
+            }
             None if known.is_empty() => format!("column {name} does not exist"),
             _ => format!("column {name} does not exist{}", suggestion(name, known.into_iter())),
         }))
@@ -194,15 +200,14 @@ impl<'a> Binder<'a> {
 
     fn find_column(
         &self,
-        table: Option<&str>,
+        table: Option<&TableName>,
         name: &str,
         matches: fn(&str, &str) -> bool,
     ) -> Result<Option<Typed>> {
         for (depth, scope) in self.scopes.iter().rev().enumerate() {
-            let visible = Vec::from_iter(scope.columns.iter().filter(|column| match table {
-                Some(table) => column.table.as_deref().is_some_and(|own| matches(own, table)),
-                None => !column.is_merged,
-            }));
+            let columns = scope.columns.iter();
+            let visible =
+                Vec::from_iter(columns.filter(|column| column.is_visible(table, matches)));
             let found = Vec::from_iter(visible.iter().filter(|column| matches(&column.name, name)));
             match found[..] {
                 // A table hides those with its name in the outer queries.

@@ -114,6 +114,9 @@ fn process_sql_prints_tables_csv_and_json_and_refuses_writes() {
     fails(&node, "select 1 from purchase where id = 'five'", 2, "five");
     fails(&node, "select date '2030-02-30'", 2, "2030-02-30");
     assert_eq!(rows(&node, "select count(*) from public.purchase"), "20");
+    fails(&node, "select p from purchase p", 2, "whole row");
+    fails(&node, "create temp view purchase as select 1", 2, "table purchase already exists");
+    fails(&node, "create view sales.one as select 1; select * from one", 4, "one");
 }
 
 #[test]

@@ -107,3 +107,9 @@ select -id as id from few order by id + 0;
 select id member from few where grp>=-1 and grp<>-9;
 select interval '1 month - 1 day', var_pop('NaN'::float8), corr('NaN'::float8, id) from few;
 select round(power(1.000000001, 1000000000), 12), round(log(1.0000000000001), 25);
+
+-- A name with a schema means a table, and never an alias or a query in WITH.
+with few as (select 1) select (select count(*) from few), (select count(*) from public.few);
+with recursive few as (select 1 as n union all select 2 from public.few) select count(*) from few;
+select count(*) from few where exists (select 1 from one few where public.few.id = 1);
+select public.few.id, few.grp from public.few;
