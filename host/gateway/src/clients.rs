@@ -11,6 +11,7 @@ use std::time::Duration;
 use aspen_client::{Client, ErrorKind, Options, Ticket};
 use aspen_core::sync::Mutex;
 use futures::future::{BoxFuture, FutureExt, Shared, join_all};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use crate::error::{Result, SqlError, code};
@@ -20,6 +21,10 @@ use crate::limits::{SIGNATURE_MAX_AGE, TICKETS_MAX};
 /// How long a statement or a login waits for shard 0 if it can continue without. An outage of that
 /// shard must not stop the calls to the others.
 const CATALOG_WAIT: Duration = Duration::from_millis(250);
+
+/// Maximum number of keys that are being tried at a time. Any local user can invent one, and a
+/// handshake with the cluster is expensive.
+const ATTEMPTS_MAX: usize = 16;
 
 /// How long the gateway waits for the nodes to be notified when it exits.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -33,6 +38,7 @@ pub struct Clients {
     locate: Locate,
     options: Options,
     entries: Mutex<HashMap<Identity, Entry>>,
+    attempts: Arc<Semaphore>,
 }
 
 /// The ID of a cluster, and a secret key.
@@ -62,7 +68,8 @@ struct Cached {
 
 impl Clients {
     pub fn new(locate: Locate, options: Options) -> Clients {
-        Clients { locate, options, entries: Mutex::default() }
+        let attempts = Arc::new(Semaphore::new(ATTEMPTS_MAX));
+        Clients { locate, options, entries: Mutex::default(), attempts }
     }
 
     /// Returns the client for a password, and connects it if necessary.
@@ -71,7 +78,7 @@ impl Clients {
         let secret = ticket.secret().ok_or_else(|| invalid_password("ticket has no secret key"))?;
         let identity = (ticket.cluster(), secret.to_bytes());
 
-        let connecting = self.connecting(identity, &ticket)?;
+        let connecting = self.connecting(identity, &ticket).await?;
         let result = match connecting.clone().await {
             Ok(shared) => shared.verify().await.map(|()| shared),
             Err(error) => Err(error),
@@ -98,33 +105,47 @@ impl Clients {
 
     pub async fn close(&self) {
         let entries = std::mem::take(&mut *self.entries.lock());
-        let connected = entries.values().filter_map(|entry| entry.client.peek()?.as_ref().ok());
-        let closed = join_all(connected.map(|shared| shared.client.close_for_exit()));
+        let clients = entries.values().filter_map(|entry| entry.client.peek()?.as_ref().ok());
+        let closed = join_all(clients.map(|shared| shared.client.close_for_exit()));
         // A node that is not notified frees the connection after a timeout.
         let _ = timeout(CLOSE_TIMEOUT, closed).await;
     }
 
-    fn connecting(&self, identity: Identity, password: &Ticket) -> Result<Connecting> {
+    /// Returns the client for a key, or the attempt to connect it, which it starts if necessary.
+    async fn connecting(&self, identity: Identity, password: &Ticket) -> Result<Connecting> {
+        if let Some(existing) = self.existing(identity) {
+            return Ok(existing);
+        }
+        let ticket = self.ticket_for(password)?;
+        // The semaphore is fair and never closed, so invented keys only delay a valid one.
+        let permit = self.attempts.clone().acquire_owned().await;
+
         let mut entries = self.entries.lock();
-        // A failed attempt remains only if its login was abandoned.
-        entries.retain(|_, entry| !matches!(entry.client.peek(), Some(Err(_))));
-        if let Some(entry) = entries.get_mut(&identity) {
-            entry.was_idle = false;
+        if let Some(entry) = entries.get(&identity).filter(|entry| !entry.has_failed()) {
             return Ok(entry.client.clone());
         }
-
-        if entries.len() >= TICKETS_MAX {
+        // A failed attempt remains only if its login was abandoned.
+        entries.retain(|_, entry| !entry.has_failed());
+        if connected(&entries) >= TICKETS_MAX {
             entries.retain(|_, entry| !entry.is_idle());
         }
-        if entries.len() >= TICKETS_MAX {
+        if connected(&entries) >= TICKETS_MAX {
             let message = format!("too many different tickets in use; the limit is {TICKETS_MAX}");
             return Err(SqlError::new(code::TOO_MANY_CONNECTIONS, message));
         }
-        let client = connect(self.ticket_for(password)?, self.options).boxed().shared();
+
+        let client = connect(ticket, self.options).boxed().shared();
         // The attempt ends even if every login that waits for it is abandoned.
-        tokio::spawn(client.clone().map(drop));
+        tokio::spawn(client.clone().map(|_| drop(permit)));
         entries.insert(identity, Entry { client: client.clone(), was_idle: false });
         Ok(client)
+    }
+
+    fn existing(&self, identity: Identity) -> Option<Connecting> {
+        let mut entries = self.entries.lock();
+        let entry = entries.get_mut(&identity).filter(|entry| !entry.has_failed())?;
+        entry.was_idle = false;
+        Some(entry.client.clone())
     }
 
     /// Combines the cluster's current addresses with the key in a password.
@@ -141,6 +162,10 @@ impl Clients {
 }
 
 impl Entry {
+    fn has_failed(&self) -> bool {
+        matches!(self.client.peek(), Some(Err(_)))
+    }
+
     fn is_idle(&self) -> bool {
         match self.client.peek() {
             None => false,
@@ -226,6 +251,10 @@ impl Drop for SharedClient {
             runtime.spawn(async move { client.close().await });
         }
     }
+}
+
+fn connected(entries: &HashMap<Identity, Entry>) -> usize {
+    entries.values().filter(|entry| matches!(entry.client.peek(), Some(Ok(_)))).count()
 }
 
 async fn connect(ticket: Ticket, options: Options) -> Result<Arc<SharedClient>> {

@@ -14,6 +14,7 @@ use bytes::{Buf, Bytes};
 
 use crate::error::{Result, SqlError, code};
 use crate::json::{self, Budget};
+use crate::limits::PARAMETER_BYTES_MAX;
 use crate::number::{decode_numeric, float_text, round_to_float};
 use crate::scalar;
 use crate::types::{InputType, PgType};
@@ -50,7 +51,37 @@ pub enum Datum {
     Array(Vec<Datum>),
 }
 
+/// The memory that further values may take.
+pub struct Allowance(usize);
+
+impl Default for Allowance {
+    fn default() -> Allowance {
+        Allowance(PARAMETER_BYTES_MAX)
+    }
+}
+
+impl Allowance {
+    pub fn charge(&mut self, datum: &Datum) -> Result<()> {
+        let rest = self.0.checked_sub(datum.bytes());
+        self.0 = rest.ok_or_else(|| SqlError::too_many("bytes of values", PARAMETER_BYTES_MAX))?;
+        Ok(())
+    }
+}
+
 impl Datum {
+    /// Returns the memory that the value takes.
+    pub fn bytes(&self) -> usize {
+        let content = match self {
+            Datum::Unknown(text) | Datum::Text(text) | Datum::Number(text) | Datum::Json(text) => {
+                text.capacity()
+            }
+            Datum::Bytes(bytes) => bytes.len(),
+            Datum::Array(items) => items.iter().map(Datum::bytes).sum(),
+            _ => 0,
+        };
+        size_of::<Datum>() + content
+    }
+
     /// Decodes PostgreSQL's text format.
     pub fn from_text(text: &str, ty: InputType) -> Result<Datum> {
         match ty {
@@ -234,6 +265,7 @@ impl Datum {
         }
         Budget::default().spend(length)?;
 
+        let mut allowance = Allowance::default();
         let mut items = vec![];
         for _ in 0..length {
             let Ok(size) = usize::try_from(array_field(&mut bytes)?) else {
@@ -241,7 +273,9 @@ impl Datum {
                 continue;
             };
             let item = bytes.split_off(..size).ok_or_else(|| malformed("an array"))?;
-            items.push(Datum::from_scalar_binary(item, element)?);
+            let item = Datum::from_scalar_binary(item, element)?;
+            allowance.charge(&item)?;
+            items.push(item);
         }
         if bytes.is_empty() { Ok(Datum::Array(items)) } else { Err(malformed("an array")) }
     }
@@ -297,7 +331,7 @@ fn is_list(ty: &Type) -> bool {
 }
 
 fn untyped_array(text: &str) -> Result<Vec<Datum>> {
-    let Some(items) = split_array(text.trim_ascii()) else {
+    let Some(items) = split_array(text.trim_ascii(), VAL_NODES_MAX + 1) else {
         return Err(SqlError::expected("an array such as {1,2}", text).hint(NESTED_HINT));
     };
     if items.len() > VAL_NODES_MAX {

@@ -6,11 +6,11 @@ use aspen_client::{ComponentHash, Invocation, Manifest};
 use aspen_core::function::{FunctionSignature, Type};
 use aspen_core::val::Val;
 
-use crate::datum::Datum;
+use crate::datum::{Allowance, Datum};
 use crate::error::{Result, SqlError, code};
 use crate::json::Budget;
 use crate::rows::{Cardinality, Output, Source};
-use crate::statement::{Call, Expression, Parameters, Projection};
+use crate::statement::{Call, Expression, Projection};
 use crate::types::{InputType, PgType, is_name_of, sql_name};
 
 /// The named arguments that the gateway takes for itself.
@@ -203,7 +203,7 @@ impl<'a> Arguments<'a> {
     }
 
     pub fn evaluate(&self, parameters: &[Datum]) -> Result<Request> {
-        let parameters = &mut Parameters::new(parameters);
+        let allowance = &mut Allowance::default();
         let budget = &mut Budget::default();
         let signature = &self.function.signature;
 
@@ -213,7 +213,8 @@ impl<'a> Arguments<'a> {
                 args.push(Val::Option(None));
                 continue;
             };
-            match value.evaluate(parameters).and_then(|datum| datum.to_val(&param.ty, budget)) {
+            let datum = value.evaluate(parameters, allowance);
+            match datum.and_then(|datum| datum.to_val(&param.ty, budget)) {
                 Ok(val) => args.push(val),
                 Err(error) => {
                     return Err(error.context(format_args!("argument {}", sql_name(&param.name))));
@@ -273,9 +274,10 @@ fn infer(
 fn key(
     expression: Option<&Expression>,
     name: &str,
-    parameters: &mut Parameters<'_>,
+    parameters: &[Datum],
 ) -> Result<Option<Vec<u8>>> {
     let Some(expression) = expression else { return Ok(None) };
-    let key = expression.evaluate(parameters).and_then(|datum| datum.to_key());
+    let key =
+        expression.evaluate(parameters, &mut Allowance::default()).and_then(|datum| datum.to_key());
     key.map_err(|error| error.context(format_args!("argument {name}")))
 }

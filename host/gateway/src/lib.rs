@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Guarantees that a writing call runs only if the driver has sent it as a transaction of its own,
-//! that every error except SQLSTATE 08007 means that the call did not commit, and that a value is
-//! converted exactly or refused. Out of scope: SQL (`aspen-sql`), PostgreSQL's catalog, and TLS.
+//! that every error except SQLSTATE 08007 means that this attempt had no effect, and that a value
+//! is converted exactly or refused. Out of scope: SQL (`aspen-sql`), PostgreSQL's catalog, and TLS.
 //!
 //! Modules in dependency order; each may import only earlier ones:
 //! - `limits`: the bounds on connections, messages and session state

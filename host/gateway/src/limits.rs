@@ -21,6 +21,10 @@ pub const TICKETS_MAX: usize = 256;
 /// A larger statement or larger parameters fail with SQLSTATE 54000.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
+/// Maximum memory of a statement's parameters once they are decoded, and again of all their uses. A
+/// short binary `numeric` can have hundreds of digits.
+pub const PARAMETER_BYTES_MAX: usize = 16 << 20;
+
 /// Time allowed for the rest of a message, once its first byte has arrived.
 pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -321,7 +321,7 @@ impl Parser<'_> {
         let constant = match (&*name, is_function) {
             (_, false) if is_quoted => return Ok((Item::Column(name.clone()), name)),
             ("version", true) => Constant::Version,
-            ("current_database", true) => Constant::Database,
+            ("current_database", true) | ("current_catalog", false) => Constant::Database,
             ("current_schema", _) => Constant::Text("public".into()),
             ("current_user" | "session_user", false) => Constant::User,
             ("pg_backend_pid", true) => Constant::BackendPid,
@@ -541,7 +541,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::statement::Parameters;
 
     /// Statements that drivers and pools send, and examples of each form of call.
     const ACCEPTED: &str = r#"-- ping
@@ -552,7 +551,7 @@ mod tests {
         select * from bank.balance($1,$2) as result
         SELECT id, "Name" n FROM shop.orders()
         SELECT bank.balance('ada') AS cents
-        select pg_catalog.version(), current_schema(), 1 AS one
+        select pg_catalog.version(), current_schema(), current_catalog, 1 AS one
         SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL;
         SET SESSION AUTHORIZATION DEFAULT; DISCARD SEQUENCES; DISCARD TEMP; DISCARD ALL
         SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL READ COMMITTED
@@ -623,7 +622,7 @@ mod tests {
                 Ok(statements) => {
                     for call in statements.iter().filter_map(Statement::call) {
                         for argument in &call.arguments {
-                            let _ = argument.value.evaluate(&mut Parameters::new(&[]));
+                            let _ = argument.value.evaluate(&[], &mut Default::default());
                         }
                     }
                 }

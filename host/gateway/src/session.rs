@@ -51,6 +51,9 @@ impl Session {
     /// Waits for a message, and sends notifications meanwhile.
     async fn receive(&mut self) -> Result<Received, End> {
         loop {
+            if self.is_ready && self.wire.is_stopping() {
+                return Err(self.wire.stopping().await);
+            }
             if let Some(received) = self.wire.buffered()? {
                 return Ok(received);
             }
@@ -68,7 +71,7 @@ impl Session {
     }
 
     async fn handle(&mut self, received: Received) -> Result<(), End> {
-        self.is_ready = false;
+        self.is_ready &= matches!(received, Received::Message(Frontend::Flush(_)));
         let (result, is_simple_query) = match received {
             Received::Message(Frontend::Terminate(_)) => return Err(End::Closed),
             Received::Message(Frontend::Sync(_)) => return self.ready().await,
@@ -80,7 +83,10 @@ impl Session {
             Received::Message(Frontend::Bind(bind)) => (self.bind(bind), false),
             Received::Message(Frontend::Describe(describe)) => (self.describe(&describe), false),
             Received::Message(Frontend::Execute(execute)) => (self.execute(execute).await, false),
-            Received::Message(Frontend::Close(close)) => (self.close(&close), false),
+            Received::Message(Frontend::Close(close)) => {
+                self.close(&close);
+                return Ok(());
+            }
             Received::Message(_) => return Err(SqlError::protocol("unexpected message").into()),
             Received::Refused { is_simple_query, error } => (Err(error.into()), is_simple_query),
         };
@@ -108,7 +114,7 @@ impl Session {
             if let Some(output) = &prepared.output {
                 self.wire.send(&output.description(&Formats::default()));
             }
-            let mut portal = Portal::new(prepared.into(), vec![], Formats::default(), 0);
+            let mut portal = Portal::new(prepared.into(), vec![], Formats::default());
             let company = if is_alone { Company::Alone } else { Company::Batch };
             self.run_portal(&mut portal, company, None).await?;
             self.wire.flush_if_full().await?;
@@ -121,6 +127,7 @@ impl Session {
         self.is_ready = true;
         self.is_skipping = false;
         self.has_executed = false;
+        self.transaction.end_implicit();
         if !self.transaction.is_in_block() {
             self.portals.clear();
         }

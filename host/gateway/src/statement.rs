@@ -2,7 +2,7 @@
 //!
 //! Apart from calls, these are the statements that drivers and connection pools send on their own.
 
-use crate::datum::Datum;
+use crate::datum::{Allowance, Datum};
 use crate::error::{Result, SqlError, code};
 use crate::types::InputType;
 
@@ -142,44 +142,23 @@ impl Statement {
 }
 
 impl Expression {
-    pub fn evaluate(&self, parameters: &mut Parameters<'_>) -> Result<Datum> {
-        match self {
-            Expression::Parameter(index) => parameters.get(*index),
-            Expression::Literal(datum) => Ok(datum.clone()),
-            Expression::Cast(inner, ty) => inner.evaluate(parameters)?.cast(*ty),
+    /// Returns the value. Without the allowance, a short statement could copy a large parameter
+    /// many times.
+    pub fn evaluate(&self, parameters: &[Datum], allowance: &mut Allowance) -> Result<Datum> {
+        let datum = match self {
+            Expression::Parameter(index) => parameters.get(*index).cloned().ok_or_else(|| {
+                let message = format!("there is no parameter ${}", index + 1);
+                SqlError::new(code::UNDEFINED_PARAMETER, message)
+            })?,
+            Expression::Literal(datum) => datum.clone(),
+            Expression::Cast(inner, ty) => inner.evaluate(parameters, allowance)?.cast(*ty)?,
             Expression::Array(items) => {
-                let items = items.iter().map(|item| item.evaluate(parameters));
-                items.collect::<Result<_>>().map(Datum::Array)
+                let items = items.iter().map(|item| item.evaluate(parameters, allowance));
+                return items.collect::<Result<_>>().map(Datum::Array);
             }
-        }
-    }
-}
-
-/// The parameters of one execution.
-pub struct Parameters<'a> {
-    values: &'a [Datum],
-    /// How often each parameter has been used.
-    uses: Vec<u8>,
-}
-
-/// Maximum number of uses of one parameter. Each copies it, and it may be large.
-const PARAMETER_USES_MAX: u8 = 16;
-
-impl<'a> Parameters<'a> {
-    pub fn new(values: &'a [Datum]) -> Parameters<'a> {
-        Parameters { values, uses: vec![0; values.len()] }
-    }
-
-    fn get(&mut self, index: usize) -> Result<Datum> {
-        let Some(value) = self.values.get(index) else {
-            let message = format!("there is no parameter ${}", index + 1);
-            return Err(SqlError::new(code::UNDEFINED_PARAMETER, message));
         };
-        if self.uses[index] == PARAMETER_USES_MAX {
-            return Err(SqlError::too_many("uses of one parameter", PARAMETER_USES_MAX.into()));
-        }
-        self.uses[index] += 1;
-        Ok(value.clone())
+        allowance.charge(&datum)?;
+        Ok(datum)
     }
 }
 

@@ -18,6 +18,16 @@ pub struct Transaction {
     /// The settings after the login, to which `RESET` returns.
     initial: Settings,
     block: Option<Block>,
+    implicit: Implicit,
+}
+
+/// The transaction of a batch of statements outside a block.
+#[derive(Default)]
+struct Implicit {
+    /// The settings after an error, if they have been changed.
+    before: Option<Settings>,
+    uses_snapshot: bool,
+    snapshot: Option<ReadAt>,
 }
 
 struct Block {
@@ -41,7 +51,12 @@ struct Savepoint {
 
 impl Transaction {
     pub fn new(settings: Settings) -> Transaction {
-        Transaction { initial: settings.clone(), settings, block: None }
+        Transaction {
+            initial: settings.clone(),
+            settings,
+            block: None,
+            implicit: Implicit::default(),
+        }
     }
 
     pub fn settings(&self) -> &Settings {
@@ -62,12 +77,14 @@ impl Transaction {
 
     /// Starts a block, unless there is one.
     pub fn begin(&mut self, modes: Modes) -> Result<()> {
+        // The block takes over the statements that precede it in a batch.
+        let implicit = std::mem::take(&mut self.implicit);
         self.block.get_or_insert_with(|| Block {
             has_failed: false,
             isolation: self.settings.default_isolation,
             is_read_only: self.settings.default_read_only,
-            snapshot: None,
-            before: self.settings.clone(),
+            snapshot: implicit.snapshot,
+            before: implicit.before.unwrap_or_else(|| self.settings.clone()),
             after: self.settings.clone(),
             savepoints: vec![],
         });
@@ -96,19 +113,37 @@ impl Transaction {
         if let Some(block) = self.block.take() {
             self.settings = block.after;
         }
+        self.end_implicit();
         "COMMIT"
     }
 
     pub fn rollback(&mut self) {
         if let Some(block) = self.block.take() {
             self.settings = block.before;
+        } else if let Some(before) = self.implicit.before.take() {
+            self.settings = before;
         }
+        self.end_implicit();
+    }
+
+    /// Commits the statements outside a block.
+    pub fn end_implicit(&mut self) {
+        self.implicit = Implicit::default();
+    }
+
+    pub fn could_need_implicit_snapshot(&self) -> bool {
+        self.block.is_none() && self.settings.default_isolation.needs_snapshot()
+    }
+
+    pub fn use_implicit_snapshot(&mut self) {
+        self.implicit.uses_snapshot = true;
     }
 
     /// Records an error, after which a block accepts only statements that end it.
     pub fn fail(&mut self) {
-        if let Some(block) = &mut self.block {
-            block.has_failed = true;
+        match &mut self.block {
+            Some(block) => block.has_failed = true,
+            None => self.rollback(),
         }
     }
 
@@ -145,6 +180,7 @@ impl Transaction {
     /// Returns the state that the next query must read, or `None` if it must first take a snapshot.
     pub fn read_at(&mut self) -> Option<ReadAt> {
         match &mut self.block {
+            None if self.implicit.uses_snapshot => self.implicit.snapshot,
             None => Some(ReadAt::Latest),
             Some(block) if block.isolation.needs_snapshot() => block.snapshot,
             Some(block) => Some(*block.snapshot.insert(ReadAt::Latest)),
@@ -152,8 +188,9 @@ impl Transaction {
     }
 
     pub fn set_snapshot(&mut self, at: ReadAt) {
-        if let Some(block) = &mut self.block {
-            block.snapshot = Some(at);
+        match &mut self.block {
+            Some(block) => block.snapshot = Some(at),
+            None => self.implicit.snapshot = Some(at),
         }
     }
 
@@ -178,9 +215,11 @@ impl Transaction {
         match (&mut self.block, scope) {
             // Outside a block, the statement is the whole transaction.
             (None, Scope::Transaction) => self.settings.clone().set(name, &value),
-            (None, Scope::Session) | (Some(_), Scope::Transaction) => {
+            (None, Scope::Session) => {
+                self.implicit.before.get_or_insert_with(|| self.settings.clone());
                 self.settings.set(name, &value)
             }
+            (Some(_), Scope::Transaction) => self.settings.set(name, &value),
             (Some(block), Scope::Session) => {
                 block.after.set(name, &value)?;
                 self.settings.set(name, &value)
@@ -200,9 +239,12 @@ impl Transaction {
     }
 
     pub fn reset_all(&mut self) {
-        self.settings = self.initial.clone();
-        if let Some(block) = &mut self.block {
-            block.after = self.initial.clone();
+        let previous = std::mem::replace(&mut self.settings, self.initial.clone());
+        match &mut self.block {
+            Some(block) => block.after = self.initial.clone(),
+            None => {
+                self.implicit.before.get_or_insert(previous);
+            }
         }
     }
 }

@@ -77,6 +77,17 @@ pub enum Received {
     },
 }
 
+/// What a client does after a statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Next {
+    /// It ends the transaction.
+    Sync,
+    /// It sends another statement.
+    Statement,
+    /// It waits for the result, and leaves the transaction open.
+    Waiting,
+}
+
 impl From<SqlError> for End {
     fn from(error: SqlError) -> End {
         End::Fatal(error)
@@ -165,7 +176,7 @@ impl Wire {
         if size > IDLE_BUFFER_BYTES_MAX {
             self.input = BytesMut::from(&self.input[..]);
         }
-        if let Err(error) = check_query_text(kind, &frame[HEADER_BYTES..]) {
+        if let Err(error) = check_body(kind, &frame[HEADER_BYTES..]) {
             return Ok(Some(Received::Refused { is_simple_query: kind == b'Q', error }));
         }
         match PgWireFrontendMessage::decode(&mut frame, &self.context) {
@@ -201,11 +212,10 @@ impl Wire {
         }
     }
 
-    /// Returns true if the client ends the transaction with `Sync` before it sends another
-    /// statement. Consumes no message.
+    /// Returns what follows the current message, but consumes nothing.
     ///
     /// After a `Flush`, the client may be waiting for the result, so `patience` limits the wait.
-    pub async fn is_sync_next(&mut self, patience: Duration) -> std::result::Result<bool, End> {
+    pub async fn look_ahead(&mut self, patience: Duration) -> std::result::Result<Next, End> {
         let mut offset = 0;
         let mut has_flushed = false;
         for _ in 0..LOOKAHEAD_MESSAGES_MAX {
@@ -219,19 +229,19 @@ impl Wire {
                 } else if let Ok(transferred) = timeout(patience, self.transfer()).await {
                     transferred?;
                 } else {
-                    return Ok(false);
+                    return Ok(Next::Waiting);
                 }
             };
             match (kind, size) {
-                (b'S', HEADER_BYTES) => return Ok(true),
+                (b'S', HEADER_BYTES) => return Ok(Next::Sync),
                 (b'H', HEADER_BYTES) => has_flushed = true,
                 // Some drivers close the portal before the `Sync`.
                 (b'C', HEADER_BYTES..=SMALL_MESSAGE_BYTES_MAX) => {}
-                _ => return Ok(false),
+                _ => return Ok(Next::Statement),
             }
             offset += size;
         }
-        Ok(false)
+        Ok(Next::Statement)
     }
 
     pub fn send(&mut self, message: &impl Message) {
@@ -246,6 +256,10 @@ impl Wire {
     /// Completes when the gateway is shutting down.
     pub async fn stopping(&mut self) -> End {
         stopping(&mut self.is_stopping).await
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        *self.is_stopping.borrow()
     }
 
     pub fn has_output(&self) -> bool {
@@ -311,9 +325,9 @@ fn header(input: &[u8]) -> Option<(u8, usize)> {
     Some((kind, (u32::from_be_bytes(length) as usize).saturating_add(1)))
 }
 
-/// Checks the text of a `Query` or a `Parse`. `pgwire` would replace invalid UTF-8, and ignore what
-/// follows a zero byte. Either would change the value of a literal.
-fn check_query_text(kind: u8, mut body: &[u8]) -> Result<()> {
+/// Checks what `pgwire` would silently change. It replaces invalid UTF-8 in a query, ignores what
+/// follows a zero byte, and takes any negative length of a parameter for null.
+fn check_body(kind: u8, mut body: &[u8]) -> Result<()> {
     let mut expected_rest = 0;
     match kind {
         b'Q' => {
@@ -326,6 +340,9 @@ fn check_query_text(kind: u8, mut body: &[u8]) -> Result<()> {
             let count = body.first_chunk().map_or(0, |count| u16::from_be_bytes(*count));
             expected_rest = 2 + 4 * usize::from(count);
         }
+        b'B' if !has_valid_lengths(body).unwrap_or(true) => {
+            return Err(SqlError::protocol("invalid length of a parameter"));
+        }
         _ => return Ok(()),
     }
     if body.len() != expected_rest {
@@ -333,6 +350,28 @@ fn check_query_text(kind: u8, mut body: &[u8]) -> Result<()> {
             .hint("A query cannot contain a zero byte. Pass such a string as a parameter."));
     }
     Ok(())
+}
+
+/// Checks the parameters of a `Bind`. Returns `None` if it is truncated, which `pgwire` reports.
+fn has_valid_lengths(mut body: &[u8]) -> Option<bool> {
+    // Skip the names of the portal and of the statement, and the formats.
+    for _ in 0..2 {
+        let end = body.iter().position(|byte| *byte == 0)?;
+        body = &body[end + 1..];
+    }
+    let formats = body.try_get_u16().ok()?;
+    body.split_off(..2 * usize::from(formats))?;
+
+    for _ in 0..body.try_get_u16().ok()? {
+        match body.try_get_i32().ok()? {
+            -1 => {}
+            ..-1 => return Some(false),
+            length => {
+                body.split_off(..length as usize)?;
+            }
+        }
+    }
+    Some(true)
 }
 
 /// Takes a string that ends with a zero byte.

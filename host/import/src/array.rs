@@ -3,8 +3,8 @@
 //! Unlike `cell.rs`, this accepts no other tool's spelling.
 
 /// Splits an array of one dimension, such as `{a,"b c",NULL}`, into its elements. A null
-/// element is `None`. Returns `None` if the text is malformed.
-pub fn split_array(text: &str) -> Option<Vec<Option<String>>> {
+/// element is `None`. Returns `None` if the text is malformed. Stops after `limit` elements.
+pub fn split_array(text: &str, limit: usize) -> Option<Vec<Option<String>>> {
     let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.trim_ascii();
     let mut items = vec![];
     while !rest.is_empty() || !items.is_empty() {
@@ -29,7 +29,7 @@ pub fn split_array(text: &str) -> Option<Vec<Option<String>>> {
             items.push((!item.eq_ignore_ascii_case("null")).then(|| item.into()));
             rest = after;
         }
-        if rest.is_empty() {
+        if rest.is_empty() || items.len() == limit {
             break;
         }
         rest = rest.strip_prefix(',')?.trim_ascii_start();

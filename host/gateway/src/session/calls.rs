@@ -18,6 +18,7 @@ use crate::function::{Component, Function, Request};
 use crate::json::call_error;
 use crate::rows::Formats;
 use crate::statement::{Call, Statement};
+use crate::wire::Next;
 
 /// How long a writing call waits for a `Sync` that follows a `Flush`. If none comes, the client is
 /// presumably waiting for the result, and may then send another statement.
@@ -28,6 +29,9 @@ const BLOCK_HINT: &str = "A call is its own transaction, and could not be rolled
 
 const BATCH_HINT: &str = "A call is its own transaction, so a batch of calls would not be atomic. \
     Send each call separately, or write a function that takes a list.";
+
+const CURSOR_HINT: &str = "The driver asked for the result without sending Sync. Run the call \
+    without a cursor, a row limit or a pipeline.";
 
 /// What else is in the implicit transaction of a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -104,8 +108,11 @@ impl Session {
             return Ok(Box::pin(self.listen(channel, &request)).await?);
         }
 
-        let value =
-            if may_write { self.write(&request).await? } else { self.read(&request).await? };
+        let value = if may_write {
+            self.write(&request).await?
+        } else {
+            self.read(&request, company).await?
+        };
         let tag = match prepared.statement {
             Statement::Call(_) => Tag::Other("CALL"),
             _ => Tag::Select,
@@ -150,20 +157,23 @@ impl Session {
             return Err(error.hint(hint).into());
         }
 
-        let is_alone = match company {
-            Company::Alone => true,
-            Company::Batch => false,
-            // A read-only function runs in any case, so it need not wait.
-            Company::Unknown if function.is_read_only() => {
-                self.wire.is_sync_next(Duration::ZERO).await?
-            }
-            Company::Unknown => self.wire.is_sync_next(SYNC_PATIENCE).await?,
+        // A read-only function runs in any case, so it need not wait.
+        let patience = if function.is_read_only() { Duration::ZERO } else { SYNC_PATIENCE };
+        let (place, hint) = match self.next(company, patience).await? {
+            Next::Sync => return Ok(()),
+            Next::Statement => ("in a batch or a pipeline", BATCH_HINT),
+            Next::Waiting => ("in a transaction that the client keeps open", CURSOR_HINT),
         };
-        if !is_alone {
-            let error = refuse(code::ACTIVE_SQL_TRANSACTION, "in a batch or a pipeline");
-            return Err(error.hint(BATCH_HINT).into());
-        }
-        Ok(())
+        Err(refuse(code::ACTIVE_SQL_TRANSACTION, place).hint(hint).into())
+    }
+
+    /// Returns `Next::Sync` if a statement is alone in its implicit transaction.
+    async fn next(&mut self, company: Company, patience: Duration) -> Step<Next> {
+        Ok(match company {
+            Company::Alone => Next::Sync,
+            Company::Batch => Next::Statement,
+            Company::Unknown => self.wire.look_ahead(patience).await?,
+        })
     }
 
     async fn write(&self, request: &Request) -> Result<Option<Val>> {
@@ -185,14 +195,21 @@ impl Session {
         Ok(reply.map_err(call_error)?.value)
     }
 
-    async fn read(&mut self, request: &Request) -> Result<Option<Val>> {
+    async fn read(&mut self, request: &Request, company: Company) -> Step<Option<Val>> {
+        // A single query is always consistent, so only a batch needs a snapshot.
+        if self.transaction.could_need_implicit_snapshot()
+            && self.next(company, Duration::ZERO).await? != Next::Sync
+        {
+            self.transaction.use_implicit_snapshot();
+        }
+
         let client = &self.login.shared.client;
         let at = match self.transaction.read_at() {
             Some(at) => at,
             None => {
                 // Without ranges, this opens no view. It only selects the point in time.
                 let snapshot = Box::pin(client.snapshot(&[], ReadAt::Latest));
-                let at = self.cancelable(snapshot).await??.at();
+                let at = self.cancelable(snapshot).await?.map_err(SqlError::from)?.at();
                 self.transaction.set_snapshot(at);
                 at
             }
@@ -201,9 +218,9 @@ impl Session {
             Ok(reply) => Ok(reply.value),
             Err(error) if at != ReadAt::Latest && error.kind() == ErrorKind::PermissionDenied => {
                 let hint = "This isolation level runs historical queries. READ COMMITTED does not.";
-                Err(call_error(error).hint(hint))
+                Err(call_error(error).hint(hint).into())
             }
-            Err(error) => Err(call_error(error)),
+            Err(error) => Err(call_error(error).into()),
         }
     }
 

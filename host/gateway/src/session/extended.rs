@@ -13,12 +13,15 @@ use super::calls::Company;
 use super::commands::no_statement;
 use super::portal::{Portal, Progress};
 use super::state::{Session, Step};
-use crate::datum::Datum;
+use crate::datum::{Allowance, Datum};
 use crate::error::{Result, SqlError, code, excerpt};
 use crate::limits::{PORTAL_BYTES_MAX, PORTALS_MAX, STATEMENT_BYTES_MAX, STATEMENTS_MAX};
 use crate::parser::parse;
 use crate::rows::Formats;
 use crate::types::VOID;
+
+/// The size of a portal from which other sessions run before it does.
+const YIELD_BYTES_MIN: usize = 64 << 10;
 
 impl Session {
     pub(super) async fn parse(&mut self, message: Parse) -> Step<()> {
@@ -41,7 +44,6 @@ impl Session {
     }
 
     pub(super) fn bind(&mut self, message: Bind) -> Step<()> {
-        let bytes = message.message_length();
         let statement = message.statement_name.unwrap_or_default();
         let prepared = self.statements.get(&statement).ok_or_else(|| no_statement(&statement))?;
         self.check_not_failed(&prepared.statement)?;
@@ -59,6 +61,7 @@ impl Session {
             .into());
         }
         let formats = Formats::new(&message.parameter_format_codes, supplied)?;
+        let mut allowance = Allowance::default();
         let mut parameters = vec![];
         for (index, (value, ty)) in message.parameters.iter().zip(&prepared.parameters).enumerate()
         {
@@ -67,8 +70,10 @@ impl Session {
                 _ => Ok(Datum::Null),
             };
             let number = index + 1;
-            parameters
-                .push(datum.map_err(|error| error.context(format_args!("parameter ${number}")))?);
+            let datum =
+                datum.map_err(|error| error.context(format_args!("parameter ${number}")))?;
+            allowance.charge(&datum)?;
+            parameters.push(datum);
         }
 
         let formats = match &prepared.output {
@@ -77,7 +82,7 @@ impl Session {
             }
             None => Formats::default(),
         };
-        self.portals.insert(name, Portal::new(prepared.clone(), parameters, formats, bytes));
+        self.portals.insert(name, Portal::new(prepared.clone(), parameters, formats));
         self.wire.send(&BindComplete::new());
         Ok(())
     }
@@ -115,20 +120,24 @@ impl Session {
         if matches!(portal.progress, Progress::Bound(_)) {
             self.check_portal_bytes()?;
         }
+        // Converting large arguments takes long, and may fail before anything is awaited.
+        if portal.bytes() > YIELD_BYTES_MIN {
+            tokio::task::yield_now().await;
+        }
         let result = self.run_portal(&mut portal, company, limit).await;
         self.portals.insert(name, portal);
         result
     }
 
-    pub(super) fn close(&mut self, message: &Close) -> Step<()> {
+    /// Never fails, because it may follow a call that has committed.
+    pub(super) fn close(&mut self, message: &Close) {
         let name = message.name.as_deref().unwrap_or_default();
-        match message.target_type {
-            TARGET_TYPE_BYTE_STATEMENT => drop(self.statements.remove(name)),
-            TARGET_TYPE_BYTE_PORTAL => drop(self.portals.remove(name)),
-            _ => return Err(SqlError::protocol("invalid CLOSE message subtype").into()),
+        if message.target_type == TARGET_TYPE_BYTE_STATEMENT {
+            self.statements.remove(name);
+        } else {
+            self.portals.remove(name);
         }
         self.wire.send(&CloseComplete::new());
-        Ok(())
     }
 
     fn check_new_statement(&self, name: &str, bytes: usize) -> Result<()> {

@@ -33,8 +33,6 @@ pub struct Portal {
     pub prepared: Arc<Prepared>,
     pub formats: Formats,
     pub progress: Progress,
-    /// The size of the messages that created it and its statement.
-    message_bytes: usize,
 }
 
 pub enum Progress {
@@ -78,22 +76,18 @@ impl ParameterType {
 }
 
 impl Portal {
-    pub fn new(
-        prepared: Arc<Prepared>,
-        parameters: Vec<Datum>,
-        formats: Formats,
-        bytes: usize,
-    ) -> Portal {
-        let message_bytes = prepared.bytes + bytes;
-        Portal { prepared, formats, progress: Progress::Bound(parameters), message_bytes }
+    pub fn new(prepared: Arc<Prepared>, parameters: Vec<Datum>, formats: Formats) -> Portal {
+        Portal { prepared, formats, progress: Progress::Bound(parameters) }
     }
 
-    /// Returns the size of what the portal holds, as it is on the wire.
+    /// Returns the size of its statement, and of its parameters or its remaining rows.
     pub fn bytes(&self) -> usize {
-        let Progress::Ran(Completion { rows, .. }) = &self.progress else {
-            return self.message_bytes;
+        let held = match &self.progress {
+            Progress::Bound(parameters) => parameters.iter().map(Datum::bytes).sum(),
+            Progress::Ran(completion) => completion.rows.iter().map(|row| row.data.len()).sum(),
+            Progress::Failed => 0,
         };
-        self.message_bytes + rows.iter().map(|row| row.data.len()).sum::<usize>()
+        self.prepared.bytes + held
     }
 }
 

@@ -78,7 +78,7 @@ pub fn parse(original: &str, ty: &Type) -> Result<Datum> {
         Type::Uuid => Uuid::try_parse(original).ok().map(|id| Datum::Bytes(id.as_bytes().into())),
         Type::Json => serde_json::from_str::<&RawValue>(text).ok().map(|_| original.into()),
         Type::Enum(cases) => cases.position(original).map(Datum::from),
-        Type::Array(element) => match split_array(text) {
+        Type::Array(element) => match split_array(text, usize::MAX) {
             Some(items) => {
                 let parse_item = |item: Option<String>| match item {
                     Some(text) => parse(&text, element),

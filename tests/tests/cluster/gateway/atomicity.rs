@@ -156,6 +156,16 @@ async fn isolation_level_selects_one_snapshot_or_the_latest_state() {
         reader.query("ROLLBACK").await;
         assert_eq!(reader.values(&total).await, "1");
     }
+
+    // A batch is a transaction too.
+    reader.query("SET default_transaction_isolation = serializable").await;
+    let read = messages![parse("", "SELECT wire.total('d')"), bind("", &[]), execute()];
+    reader.send(&[read.clone(), messages![Flush::new()]].concat()).await;
+    while reader.reply().await != "C SELECT 1" {}
+    writer.query("CALL wire.add('d', 1)").await;
+    let last = [read, messages![Sync::new()]].concat();
+    assert_eq!(reader.exchange(&last).await, "1|2|D 0|C SELECT 1|Z I");
+    assert_eq!(reader.exchange(&last).await, "1|2|D 1|C SELECT 1|Z I");
 }
 
 #[tokio::test]
@@ -172,7 +182,7 @@ async fn cancellation_and_shutdown_never_misreport_a_writing_call() {
 
     // While the node is down, every call waits.
     site.cluster.stop_node(0).await;
-    writer.send(&messages![Query::new("CALL wire.reset('b')".into())]).await;
+    writer.send(&messages![Query::new("CALL wire.reset('b')".into())].repeat(2)).await;
     reader.send(&messages![Query::new("SELECT wire.total('a')".into())]).await;
     loop {
         site.cancel(&reader).await;
@@ -187,7 +197,7 @@ async fn cancellation_and_shutdown_never_misreport_a_writing_call() {
     assert_eq!(reader.values("SELECT wire.total('a')").await, "57014");
     assert_eq!(reader.values("CALL wire.reset('c')").await, "08007");
 
-    // By now, the writer's call has been sent.
+    // By now, the writer's first call has been sent. The second must not start.
     site.cancel(&writer).await;
     site.stop = None;
     assert_eq!(reader.replies().await, "F 57P01|closed");

@@ -1,8 +1,9 @@
 //! Pools, limits, and clients that break the protocol.
 
+use aspen_client::{Secret, Ticket};
 use aspen_fuzz::mutated;
 use aspen_fuzz::share::Share;
-use aspen_gateway::limits::{MESSAGE_BYTES_MAX, STATEMENT_BYTES_MAX};
+use aspen_gateway::limits::{MESSAGE_BYTES_MAX, STATEMENT_BYTES_MAX, TICKETS_MAX};
 use aspen_gateway::{Config, Gateway};
 use pgwire::messages::extendedquery::{Bind, Close, Describe, Execute, Flush, Parse, Sync};
 use pgwire::messages::simplequery::Query;
@@ -57,8 +58,10 @@ async fn pool_can_ping_and_reset_a_connection() {
     }
     assert_eq!(driver.query("SELECT 1").await, "T ?column?:23|D 1|C SELECT 1|Z I");
     let name = "SHOW application_name";
-    driver.query("SET application_name = 'a'; BEGIN; SET application_name = 'b'; ROLLBACK").await;
+    driver.query("SET application_name = 'a'").await;
+    driver.query("BEGIN; SET application_name = 'b'; ROLLBACK").await;
     driver.query("BEGIN; SET LOCAL application_name = 'c'; COMMIT").await;
+    driver.query("SET application_name = 'd'; CALL wire.missing()").await;
     assert_eq!(driver.values(name).await, "a");
     for (query, code) in [
         ("SET client_encoding = 'LATIN1'", "22023"),
@@ -140,6 +143,44 @@ async fn bad_input_harms_only_its_own_statement_or_connection() {
     let no_password = messages![Startup::new(), Query::new("CALL wire.add('a', 1)".into())];
     assert_eq!(site.open().await.exchange(&no_password).await, "F 08P01|closed");
     assert_eq!(driver.values("CALL wire.add('a', 1)").await, "1");
+}
+
+#[tokio::test]
+async fn short_message_cannot_expand_without_bound() {
+    let site = Site::start().await;
+    let mut driver = site.connect().await;
+
+    // Each of these numerics has 14 bytes, but 800 digits.
+    let numeric = [0, 0, 0, 10, 0, 1, 0, 99, 0, 0, 0x01, 0x90, 0, 1];
+    let header = [1, 0, 1700, 65_000, 1].map(i32::to_be_bytes).concat();
+    let array = [header, numeric.repeat(65_000)].concat();
+    assert_eq!(driver.with_parameter("SELECT 1", 1231, 1, &array).await, "E 54000");
+
+    let copies = format!("CALL wire.decimals(ARRAY[$1{}])", ", $1".repeat(20));
+    assert_eq!(driver.with_parameter(&copies, 25, 0, &vec![b'1'; 1 << 20]).await, "E 54000");
+    let literal = format!("CALL wire.decimals('{{{}1}}')", "1,".repeat(100_000));
+    assert_eq!(driver.values(&literal).await, "54000");
+
+    // Only a length of -1 means null, which here would mean no key.
+    let call = messages![parse("", "CALL wire.add('a', 1, idempotency_key => $1)")];
+    let negative = b"B\0\0\0\x10\0\0\0\0\0\x01\xff\xff\xff\xfe\0\0";
+    let all = [&call[..], negative, &messages![execute(), Sync::new()]].concat();
+    assert_eq!(driver.exchange(&all).await, "1|E 08P01|Z I");
+}
+
+#[tokio::test]
+async fn invented_keys_do_not_lock_out_a_valid_ticket() {
+    let site = Site::start().await;
+    let root: Ticket = site.cluster.ticket().parse().unwrap();
+    let mut forgers = vec![];
+    for _ in 0..=TICKETS_MAX {
+        let ticket = Ticket::new(root.cluster(), root.nodes().to_vec(), Some(Secret::generate()));
+        let mut forger = site.open().await;
+        forger.send(&messages![Startup::new(), Password::new(ticket.unwrap().to_string())]).await;
+        forgers.push(forger);
+    }
+    assert_eq!(site.connect().await.values("CALL wire.add('a', 1)").await, "1");
+    assert_eq!(forgers[0].replies().await, "F 28P01|closed");
 }
 
 /// Returns valid conversations that use every message and every kind of parameter.
