@@ -21,7 +21,8 @@ PAYER = f"\\set payer random(0, {ACCOUNTS - 1})\n"
 SCRIPTS = {
     "transfer": PAYER + f"\\set payee (:payer + random(1, {ACCOUNTS - 1})) % {ACCOUNTS}\n"
     "CALL bank.transfer(:payer, :payee, 1);\n",
-    "query": PAYER + "SELECT * FROM bank.balance(:payer);\n",
+    # The load generator's query has a routing key too. Without one, it would take a snapshot.
+    "query": PAYER + "SELECT * FROM bank.balance(:payer, routing_key => :payer);\n",
     "ping": "SELECT 1;\n",
 }
 # The share of the transactions whose latency pgbench logs.
