@@ -118,7 +118,7 @@ impl Client {
             early,
         );
         let found = match connected.await {
-            Ok(client) if client.inner.cluster == ticket.cluster() => {
+            Ok(client) if ticket.is_for(client.inner.cluster) => {
                 tokio::spawn(Link::sync_members(Arc::downgrade(client.link())));
                 return Ok(client);
             }

@@ -88,6 +88,10 @@ struct Content {
 }
 
 impl Ticket {
+    /// The cluster ID of a ticket that was made before its cluster. Such a ticket is valid for
+    /// whichever cluster its nodes belong to; their keys still authenticate them.
+    pub const ANY_CLUSTER: u128 = 0;
+
     /// Makes a ticket for a cluster that is reached through `nodes`.
     pub fn new(
         cluster: u128,
@@ -110,9 +114,14 @@ impl Ticket {
         self.relay.as_ref()
     }
 
-    /// Returns the identity of the cluster.
+    /// Returns the identity of the cluster, or [`Self::ANY_CLUSTER`].
     pub fn cluster(&self) -> u128 {
         self.cluster
+    }
+
+    /// Returns true if the ticket may be used with this cluster.
+    pub fn is_for(&self, cluster: u128) -> bool {
+        self.cluster == cluster || self.cluster == Self::ANY_CLUSTER
     }
 
     /// Returns the seed nodes.
