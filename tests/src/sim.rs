@@ -31,6 +31,7 @@ mod cluster;
 mod comeback;
 pub mod components;
 mod connection;
+mod discovery;
 mod disk;
 mod diverge;
 mod fault_kind;

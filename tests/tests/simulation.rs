@@ -157,6 +157,11 @@ fn simulation_lifecycle_loses_no_data_and_ends_healthy() {
     Simulator::build().must_pass(&["--scenario lifecycle"], LIFECYCLE_SEEDS);
 }
 
+#[test]
+fn simulation_nodes_form_one_cluster_in_every_order_despite_kills_and_a_lost_disk() {
+    Simulator::build().must_pass(&["--scenario discovery"], 1..73);
+}
+
 /// Shrunk sequences of the faults that the lifecycle test has found.
 #[test]
 fn simulation_lifecycle_regression_sequences_pass() {
@@ -458,6 +463,7 @@ fn conditions(bug: Bug) -> &'static str {
             "--scenario lifecycle --nodes 3 --shards 2 --steps lag:5+0,shrink:0+2500,recover:1+0"
         }
         Bug::AbortOnRecovery => "--scenario lifecycle --nodes 3 --shards 4 --actions recover,lag",
+        Bug::BootstrapWithoutPeers | Bug::ResumeByName => "--scenario discovery",
         Bug::UnsafeAddVoter => "--scenario replace",
         Bug::IgnoreZones | Bug::SystemIgnoresZones => "--scenario zones",
         Bug::KeepDeadReplica => "--scenario replicas",

@@ -351,6 +351,8 @@ impl Cli {
                 Cluster::Doctor(Doctor { data: Some(data), json, .. }) => {
                     doctor::run(data, *json).await
                 }
+                Cluster::Alive(options) => cluster::probe::alive(options).await,
+                Cluster::Ready(options) => cluster::probe::ready(options).await,
                 Cluster::Members { .. }
                 | Cluster::Status { .. }
                 | Cluster::Replicas { count: None, .. }

@@ -138,7 +138,7 @@ impl From<ServerError> for Failure {
         let message = aspen_core::error_text::text_of(&error);
         match error {
             ServerError::Join { source } => Failure::new(source.kind(), message),
-            ServerError::Layout { .. } => Failure::usage(message),
+            ServerError::Layout { .. } | ServerError::Deployment { .. } => Failure::usage(message),
             ServerError::Directory { source: DirectoryError::InUse { .. } } => {
                 Failure::other(format!("{message}; another node needs a directory of its own"))
             }

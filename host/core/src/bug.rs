@@ -325,10 +325,14 @@ pub enum Bug {
     LongLease,
     /// A follower confirms a leader for a read, although it has voted for a later one.
     ConfirmOldLeader,
+    /// An empty node bootstraps a cluster without the peers that do not respond.
+    BootstrapWithoutPeers,
+    /// A node that has lost its disk takes its former node ID again, because it has the same name.
+    ResumeByName,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 152] = [
+    pub const ALL: [Bug; 154] = [
         Bug::AckBeforeSync,
         Bug::ApplyBeforeCommit,
         Bug::SkipReadValidation,
@@ -481,6 +485,8 @@ impl Bug {
         Bug::SpeculationIgnoresLocks,
         Bug::LongLease,
         Bug::ConfirmOldLeader,
+        Bug::BootstrapWithoutPeers,
+        Bug::ResumeByName,
     ];
 
     /// Returns the name that the simulation's options use.

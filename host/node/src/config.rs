@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use aspen_core::bug::{Bug, is_injected};
+use aspen_net::PeerId;
 use openraft::{Config, SnapshotPolicy};
 use snafu::ResultExt;
 use tokio::time::Instant;
@@ -103,6 +104,8 @@ pub struct NodeOptions {
     /// safe only if all nodes have the same [`Timing`], and no node's monotonic clock runs twice as
     /// fast as this node's. That clock may stop while the machine is suspended.
     pub lease_reads: bool,
+    /// A client key that has full access to this node, regardless of the access list.
+    pub admin_key: Option<PeerId>,
 }
 
 /// The clock that timestamps the entries a node proposes. Nothing else reads it.

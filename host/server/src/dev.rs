@@ -15,9 +15,10 @@ use aspen_net::{BoxFuture, PeerAddr, Ticket};
 use aspen_node::{Directory, Timing, secret_file};
 use snafu::ensure;
 
+use crate::discovery::random_cluster;
 use crate::server::{
-    BoundServer, LayoutSnafu, MismatchSnafu, Server, ServerError, check_layout, random_cluster,
-    same_shards, write_ticket,
+    BoundServer, LayoutSnafu, MismatchSnafu, Server, ServerError, check_layout, same_shards,
+    write_ticket,
 };
 
 /// Maximum number of nodes in a development cluster.

@@ -11,8 +11,10 @@ mod capacity;
 mod observe;
 mod checkup;
 mod checks;
+mod readiness;
 
 pub use checkup::{Checkup, old_profiles};
 pub use diagnosis::{Diagnosis, names};
 pub use observe::{Observation, prefetch};
+pub use readiness::unreadiness;
 pub use timing::round_trip_summary;

@@ -15,11 +15,11 @@ use aspen_node::{Directory, Identity, ShardedRaftNode, Timing, secret_file};
 use aspen_protocol::ClusterInfo;
 use snafu::ensure;
 
+use crate::discovery::random_cluster;
 use crate::listen_config::{ListenConfig, RelayChoice};
 use crate::member::{STARTUP_PROBE_TIMEOUT, removed, update_ticket, was_removed};
 use crate::server::{
-    BoundServer, MismatchSnafu, Server, ServerError, check_layout, random_cluster, same_shards,
-    write_ticket,
+    BoundServer, MismatchSnafu, Server, ServerError, check_layout, same_shards, write_ticket,
 };
 
 /// Maximum time that a joining node waits for an unresponsive cluster.
@@ -120,7 +120,7 @@ pub async fn join(
             "{dir} belongs to cluster {has:032x}, but the ticket is for cluster \
                 {wanted:032x}"
         );
-        ensure!(has == wanted, MismatchSnafu { reason });
+        ensure!(ticket.is_for(has), MismatchSnafu { reason });
         return resume(directory, listen_config).await;
     }
     directory.ensure_unused()?;
@@ -131,7 +131,7 @@ pub async fn join(
     let client = Client::connect_with(ticket, options).await?;
     let enter = async {
         let bound = BoundServer::bind(directory, listen_config).await?;
-        let admitted = become_member(&bound, &client, ticket, replaced).await;
+        let admitted = become_member(&bound, &client, replaced).await;
         unless_failed(bound, admitted).await
     };
     let joined = enter.await;
@@ -142,7 +142,6 @@ pub async fn join(
 async fn become_member(
     bound: &BoundServer,
     client: &Client,
-    ticket: &Ticket,
     replaced: Option<NodeId>,
 ) -> Result<(), ServerError> {
     let members = client.admin().cluster().await?.placement.nodes.into_iter();
@@ -173,8 +172,7 @@ async fn become_member(
     let others = identity.peers.iter().copied().filter(|peer| peer.id != bound.address().id);
     let nodes = [bound.address()].into_iter().chain(others);
     let nodes = nodes.take(aspen_net::limits::TICKET_NODES_MAX).collect();
-    let own =
-        Ticket::new(ticket.cluster(), nodes, Some(operator))?.with_relay(identity.relay.clone());
+    let own = Ticket::new(info.cluster, nodes, Some(operator))?.with_relay(identity.relay.clone());
     write_ticket(&bound.directory().path().join("ticket"), &own)?;
     bound.directory().create(&identity)?;
     Ok(())
@@ -192,7 +190,10 @@ pub async fn restart(
 }
 
 /// Restarts the node in a directory, unless it has been removed.
-async fn resume(directory: Directory, listen_config: ListenConfig) -> Result<Server, ServerError> {
+pub(crate) async fn resume(
+    directory: Directory,
+    listen_config: ListenConfig,
+) -> Result<Server, ServerError> {
     let identity = directory.identity()?;
     let dir = directory.path().to_path_buf();
     let bound = BoundServer::bind(directory, listen_config).await?;
@@ -215,13 +216,15 @@ async fn serve(bound: BoundServer) -> Result<Server, ServerError> {
     initialize(bound.serve(Timing::default()).await?).await
 }
 
-/// Initializes the cluster if this is its bootstrap node. Stops the node on failure.
+/// Initializes the cluster if this is one of its bootstrap nodes. Stops the node on failure.
 async fn initialize(server: Server) -> Result<Server, ServerError> {
     let node = server.node().clone();
     let address = server.address();
     // This step is idempotent. Repeat it in case the first startup was interrupted before reaching
     // it.
-    if node.id() == NodeId::new(1)
+    let identity = server.directory().identity();
+    let is_listed = identity.is_ok_and(|identity| !identity.bootstrap_nodes.is_empty());
+    if (node.id() == NodeId::new(1) || is_listed)
         && let Err(error) = node.initialize(&[(node.id(), address)]).await
     {
         server.stop().await;

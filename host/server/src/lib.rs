@@ -1,10 +1,11 @@
 //! Runs nodes on real sockets: bootstrapping, joining, development clusters, metrics and health.
 //!
 //! Out of scope: argument parsing and output (the `aspen` crate). The simulator has no sockets, so
-//! it uses only [`health`].
+//! it uses only [`discovery`] and [`health`].
 //!
 //! Modules in dependency order; each may import only earlier ones:
-//! - `listen_config`, `server`, `member`, `dev`, `join`: nodes in this process
+//! - `discovery`: how nodes that share a secret find each other and form one cluster
+//! - `listen_config`, `server`, `member`, `dev`, `join`, `declared`: nodes in this process
 //! - `metrics`: node metrics in Prometheus format
 //! - `health`: the checks of a running cluster
 
@@ -12,6 +13,7 @@
 #[cfg(madsim)]
 extern crate madsim_tokio as tokio;
 
+pub mod discovery;
 #[cfg(not(madsim))]
 pub mod listen_config;
 #[cfg(not(madsim))]
@@ -22,6 +24,8 @@ pub mod member;
 pub mod dev;
 #[cfg(not(madsim))]
 pub mod join;
+#[cfg(not(madsim))]
+pub mod declared;
 #[cfg(not(madsim))]
 pub mod metrics;
 pub mod health;

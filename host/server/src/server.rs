@@ -25,6 +25,7 @@ use aspen_node::{
 };
 use snafu::{ResultExt, Snafu};
 
+use crate::discovery::DeploymentError;
 use crate::listen_config::{ListenConfig, candidate_ports};
 
 /// Number of free ports that a new node tries before it lets the kernel choose.
@@ -69,6 +70,9 @@ pub enum ServerError {
     /// The ticket cannot be used.
     #[snafu(display("invalid ticket: {source}"), context(false))]
     Ticket { source: aspen_net::TicketError },
+    /// The node's name, its peers or their secret cannot be used.
+    #[snafu(display("{source}"), context(false))]
+    Deployment { source: DeploymentError },
     /// The cluster to join cannot be reached, or rejected the request.
     #[snafu(display("cannot join: {source}"), context(false))]
     Join { source: aspen_client::Error },
@@ -360,12 +364,6 @@ pub fn same_shards(dir: &Path, made: u16, wanted: Option<u16>) -> Result<(), Ser
         dir.display()
     );
     MismatchSnafu { reason }.fail()
-}
-
-/// Generates a random, unique cluster id.
-pub fn random_cluster() -> u128 {
-    let bytes = Secret::generate().to_bytes();
-    u128::from_be_bytes(bytes[..16].try_into().expect("a secret has 32 bytes"))
 }
 
 /// Writes a ticket to `path`, readable only by its owner.

@@ -117,7 +117,7 @@ pub const INVENTORY: &[Listed] = &[
         file: "host/aspen/src/commands/cluster.rs",
         name: "Cluster",
         members: &[
-            ("Members Metrics Doctor", READS),
+            ("Members Metrics Doctor Alive Ready", READS),
             ("Status Verify", By(Heal)),
             ("Retention", By(SetRetention)),
             ("Unpause", By(Restore)),

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use aspen_net::{PeerAddr, PeerId};
+use aspen_server::discovery::{ClusterSecret, Deployment};
 
 /// The number of client keys that the nodes accept.
 pub const CLIENTS: u8 = 45;
@@ -41,4 +42,20 @@ pub fn client_address(number: u8) -> PeerAddr {
     let addr = SocketAddr::from(([10, 0, 1, number], 4000)).into();
     let key = if number > CLIENTS { 1 } else { number };
     PeerAddr { id: PeerId::from_bytes([0xc0 + key; 32]), addr }
+}
+
+/// Returns the secret of the nodes that find each other by discovery.
+pub fn cluster_secret() -> ClusterSecret {
+    ClusterSecret::new(&[b's'; 32]).expect("the secret is long enough")
+}
+
+/// Returns what a machine is given if the first `nodes` machines find each other by discovery.
+pub fn deployment(number: u8, nodes: u8) -> Deployment {
+    let peers: Vec<_> = (1..=nodes).map(|peer| node_address(peer).addr).collect();
+    Deployment::new(node_address(number).addr, &peers, cluster_secret()).expect("the names differ")
+}
+
+/// Returns the address from which a machine sends probes.
+pub fn probe_address(ip: IpAddr) -> PeerAddr {
+    PeerAddr { id: cluster_secret().admin_key().public(), addr: SocketAddr::new(ip, 4002).into() }
 }

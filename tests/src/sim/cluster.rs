@@ -25,7 +25,7 @@ use madsim::time::{sleep, timeout};
 
 use super::addresses::{CLIENTS, client_address, node_address, node_ip, socket_of};
 use super::background::{Drift, POLL_INTERVAL, drift, is_equal, observe};
-use super::boot::{Boot, InitialMembers};
+use super::boot::{Boot, Declared, InitialMembers};
 use super::disk::{SimDisk, SyncFault, Trouble};
 use super::invariants::Watch;
 use super::network::Network;
@@ -76,6 +76,7 @@ struct Machine {
     drift: Drift,
     /// The identity of the machine's node, if the machine has one.
     seat: Arc<Mutex<Option<Identity>>>,
+    declared: Arc<Mutex<Option<Declared>>>,
     /// True if the machine has power and was not killed.
     is_up: AtomicBool,
     leaks_clock: Arc<AtomicBool>,
@@ -100,10 +101,11 @@ impl SimCluster {
             identity.peers = initial_members.iter().map(|(_, address)| *address).collect();
             identity.clients = (1..=CLIENTS).map(|number| client_address(number).id).collect();
             identity.factor = plan.replicas();
-            let is_bootstrap_node = number <= plan.nodes;
+            let is_bootstrap_node = number <= plan.nodes && !plan.is_declared();
             let boot = Boot {
                 number,
                 seat: Arc::new(Mutex::new(is_bootstrap_node.then_some(identity))),
+                declared: Arc::default(),
                 initial_members: bootstrap_nodes.clone(),
                 states: states.join(format!("n{number}")),
                 disk: SimDisk::new(plan.disk_bytes(), plan.segment_bytes()),
@@ -125,6 +127,7 @@ impl SimCluster {
                 (boot.states.clone(), boot.disk.clone(), boot.clock.clone());
             let (seat, leaks_clock) = (boot.seat.clone(), boot.leaks_clock.clone());
             let is_newer = boot.is_newer.clone();
+            let declared = boot.declared.clone();
             let simulator = Handle::current();
             let machine = simulator.create_node().name(format!("n{number}"));
             let machine = machine.ip(socket_of(&address).ip());
@@ -132,8 +135,18 @@ impl SimCluster {
             let is_up = AtomicBool::new(is_bootstrap_node);
             let drift = Drift::default();
             drifts.push((clock.clone(), drift.clone()));
-            let machine =
-                Machine { handle, states, disk, clock, drift, seat, is_up, leaks_clock, is_newer };
+            let machine = Machine {
+                handle,
+                states,
+                disk,
+                clock,
+                drift,
+                seat,
+                declared,
+                is_up,
+                leaks_clock,
+                is_newer,
+            };
             machines.insert(number, machine);
         }
         let watch = Arc::new(Mutex::new(Watch::new(trace.clone())));
@@ -418,18 +431,37 @@ impl SimCluster {
         let mut identity = Identity::new(self.id, node, self.shards, node_address(number));
         identity.peers = peers;
         identity.clients = (1..=CLIENTS).map(|number| client_address(number).id).collect();
-        machine.disk.replace();
-        if machine.states.exists() {
-            fs::remove_dir_all(&machine.states).expect("the directory can be deleted");
-        }
-        sim_files::lose_all(&machine.states).expect("the copies can be deleted");
+        machine.erase();
         lock(&self.watch).forget_terms(node);
         *lock(&machine.seat) = Some(identity);
+    }
+
+    /// Gives machine `number`, which must be down or unused, empty disks with a new key. From its
+    /// next start, it finds its cluster by discovery.
+    pub fn declare(&self, number: u8, declared: Declared) {
+        if let Some(node) = self.node_id(number) {
+            lock(&self.watch).forget_terms(node);
+        }
+        self.unseat(number);
+        let machine = &self.machines[&number];
+        machine.erase();
+        *lock(&machine.declared) = Some(declared);
+    }
+
+    /// Records the ID of a cluster that its nodes have bootstrapped by discovery.
+    pub fn set_id(&mut self, id: u128) {
+        self.id = id;
+    }
+
+    /// Returns the identity of the node on a machine.
+    pub fn identity(&self, number: u8) -> Option<Identity> {
+        lock(&self.machines[&number].seat).clone()
     }
 
     /// Removes the node from a stopped machine.
     pub fn unseat(&self, number: u8) {
         *lock(&self.machines[&number].seat) = None;
+        *lock(&self.machines[&number].declared) = None;
     }
 
     /// Copies the key, log and state files of the stopped machine `from` to machine `to`.
@@ -522,6 +554,16 @@ impl SimCluster {
         // A killed machine's tasks exit and close their files when they are next scheduled.
         sleep(POLL_INTERVAL).await;
         self.trace.event("all nodes are stopped");
+    }
+}
+
+impl Machine {
+    fn erase(&self) {
+        self.disk.replace();
+        if self.states.exists() {
+            fs::remove_dir_all(&self.states).expect("the directory can be deleted");
+        }
+        sim_files::lose_all(&self.states).expect("the copies can be deleted");
     }
 }
 

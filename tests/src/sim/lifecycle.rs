@@ -15,7 +15,8 @@
 //! | no node halts or panics, fills its disk, or exceeds its memory | `machines.rs` |
 //! | the runbooks end in a healthy cluster, on which every application proceeds | `runbook.rs` |
 //!
-//! Out of scope: drawing and shrinking sequences (`crate::lifecycle`).
+//! Out of scope: drawing and shrinking sequences (`crate::lifecycle`), and the discovery with which
+//! some runs begin (`discovery.rs`).
 
 mod applications;
 mod audit;

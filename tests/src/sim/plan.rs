@@ -232,6 +232,12 @@ impl Plan {
                 (self.loss, self.work) = (self.loss.min(0.01), Duration::from_secs(25));
             }
             Scenario::Lifecycle => self.set_lifecycle(),
+            Scenario::Discovery => {
+                self.workloads.clear();
+                self.nodes = 3;
+                self.shards = self.shards.min(2);
+                self.loss = self.loss.min(0.01);
+            }
             Scenario::Distance | Scenario::Hidden => self.set_tour(),
             Scenario::Backlog => self.set_backlog(),
             Scenario::Space | Scenario::Repair => self.set_storage(),
@@ -302,6 +308,17 @@ impl Plan {
     /// Returns the number of machines, including those that wait to join.
     pub fn machines(&self) -> u8 {
         if self.scenario == Some(Scenario::Lifecycle) { 7 } else { self.nodes + 1 }
+    }
+
+    /// True if the first nodes find each other by discovery, instead of starting as a cluster.
+    pub fn is_declared(&self) -> bool {
+        match self.scenario {
+            Some(Scenario::Discovery) => true,
+            Some(Scenario::Lifecycle) => {
+                self.nodes == 3 && self.replicas() == 3 && self.seed.is_multiple_of(2)
+            }
+            _ => false,
+        }
     }
 
     /// Returns the initial number of replicas per shard.

@@ -17,6 +17,7 @@ use super::cluster::SimCluster;
 use super::comeback::come_back_empty;
 use super::deposed::read_from_deposed_leaders;
 use super::directories::mishandle_directories;
+use super::discovery::{form_by_discovery, lose_two_disks};
 use super::diverge::diverge;
 use super::faults::Attack;
 use super::flood::outpace_the_copy;
@@ -56,8 +57,14 @@ pub async fn run(
     NetSim::current().update_config(|config| config.send_latency = plan.latency.0..plan.latency.1);
     set_datagram_loss(&plan, plan.loss);
     trace.event(format_args!("{plan:?}"));
-    let cluster =
+    let mut cluster =
         SimCluster::start(&plan, &directory.join("states"), &directory.join("synced"), &trace);
+    if plan.is_declared() {
+        Box::pin(form_by_discovery(&mut cluster, &plan, &trace)).await;
+    }
+    if plan.scenario == Some(Scenario::Discovery) {
+        return lose_two_disks(cluster, &plan, &trace).await;
+    }
     if plan.scenario == Some(Scenario::Lifecycle) {
         return Box::pin(run_lifecycle(cluster, &plan, components, &trace)).await;
     }
@@ -113,7 +120,7 @@ pub async fn run(
         Some(Scenario::Flood) => outpace_the_copy(&site, &client).await,
         Some(Scenario::Learner) => outpace_the_learner(&site, &client).await,
         Some(Scenario::Catalog) => interrupt_each_change(&site, &client).await,
-        Some(Scenario::Lifecycle) => unreachable!("it has its own clients and checks"),
+        Some(Scenario::Lifecycle | Scenario::Discovery) => unreachable!("it has its own checks"),
         None if plan.reshards => {
             let attack = Attack::new(&cluster, &plan, &trace).run(&client);
             futures::join!(attack, reshard_repeatedly(&site, &client));

@@ -57,11 +57,13 @@ pub enum Scenario {
     Catalog,
     /// A long sequence of operator actions and faults, beside every kind of state.
     Lifecycle,
+    /// Three nodes find each other by discovery, while they are killed and lose disks.
+    Discovery,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Scenario; 27] = [
+    pub const ALL: [Scenario; 28] = [
         Scenario::Diverge,
         Scenario::Upgrade,
         Scenario::Shapes,
@@ -89,5 +91,6 @@ impl Scenario {
         Scenario::Learner,
         Scenario::Catalog,
         Scenario::Lifecycle,
+        Scenario::Discovery,
     ];
 }

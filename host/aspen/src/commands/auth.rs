@@ -19,7 +19,7 @@ use aspen_client::{AccessChange, Client, Permission};
 use aspen_core::ids::{Caller, Name, NodeId, Owner};
 use aspen_core::key::Pattern;
 use aspen_net::limits::TICKET_NODES_MAX;
-use aspen_net::{PeerAddr, PeerId, Secret};
+use aspen_net::{Address, PeerAddr, PeerId, Secret};
 use aspen_node::replace_file;
 use aspen_store::directory_of;
 use clap::{Args, Subcommand};
@@ -29,6 +29,7 @@ use self::holdings::{holdings, owner, release};
 use self::keys::{complete, new_key, rescue, ticket};
 pub(super) use self::reports::full_list;
 use self::reports::{list, log, usage, who};
+use crate::commands::common::deployment::{peer_name, read_cluster_secret};
 use crate::commands::common::values::{Limit, duration, limit, millis, name};
 use crate::failure::Failure;
 use crate::print::{emit, print_json};
@@ -210,6 +211,22 @@ pub enum AuthCommand {
         #[arg(long, value_name = "FILE")]
         key_file: PathBuf,
     },
+    /// Print a ticket for nodes that are started with --peers; works offline.
+    ///
+    /// The ticket can be made before the cluster, and remains valid when nodes are replaced.
+    Ticket {
+        /// The nodes' names, as for `aspen node`.
+        #[arg(long, value_name = "HOST[:PORT],...", value_delimiter = ',', required = true)]
+        #[arg(env = "ASPEN_PEERS", value_parser = peer_name)]
+        peers: Vec<Address>,
+        /// The file with the nodes' secret.
+        #[arg(long, value_name = "FILE", env = "ASPEN_SECRET_FILE")]
+        secret_file: PathBuf,
+        /// Include an administrator's key. Without it, the ticket only locates the cluster, and
+        /// need not be kept secret.
+        #[arg(long)]
+        admin: bool,
+    },
     /// Recover lost admin access by printing an administrator ticket for a stopped node.
     ///
     /// The ticket is valid only during the node's next run.
@@ -266,6 +283,13 @@ impl Auth {
             AuthCommand::NewKey { file } => ("key", new_key(file)),
             AuthCommand::Complete { ticket, key_file } => ("ticket", complete(ticket, key_file)),
             AuthCommand::Rescue { data } => ("ticket", rescue(data)),
+            AuthCommand::Ticket { peers, secret_file, admin } => {
+                let ticket = read_cluster_secret(secret_file).and_then(|secret| {
+                    let key = admin.then(|| secret.admin_key());
+                    secret.ticket(peers, key).map_err(Failure::usage)
+                });
+                ("ticket", ticket.map(|ticket| ticket.to_string()))
+            }
             _ => return None,
         };
         Some(made.and_then(|text| emit(self.json, &text, &json!({ field: text }))))
@@ -339,9 +363,10 @@ pub async fn run(client: &Client, options: &Auth) -> Result<(), Failure> {
         Action::Who { permission } => who(client, permission, json).await,
         Action::Usage => usage(client, json).await,
         Action::Log => log(client, json).await,
-        Action::NewKey { .. } | Action::Complete { .. } | Action::Rescue { .. } => {
-            Err(Failure::usage("this command runs offline"))
-        }
+        Action::NewKey { .. }
+        | Action::Complete { .. }
+        | Action::Ticket { .. }
+        | Action::Rescue { .. } => Err(Failure::usage("this command runs offline")),
     }
 }
 

@@ -7,6 +7,7 @@
 pub mod checkup;
 pub mod doctor;
 pub mod metrics;
+pub mod probe;
 pub mod reshard;
 pub mod verify;
 pub mod zones;
@@ -61,6 +62,15 @@ pub enum Cluster {
     ///
     /// Exits with 1 if a replica differs or is corrupt, or with 3 if one is unreachable.
     Verify(verify::Verify),
+    /// Liveness probe: check that a node started with --peers responds on this machine.
+    ///
+    /// Succeeds even if the node is waiting for its peers or has no quorum. Exits with 3 otherwise.
+    Alive(probe::Probe),
+    /// Readiness probe: check that a node started with --peers has caught up, and that the cluster
+    /// keeps every quorum if any one node stops.
+    ///
+    /// Exits with 3 otherwise, and prints the reason.
+    Ready(probe::Probe),
     /// Print the metrics of all nodes in Prometheus format.
     Metrics(metrics::Metrics),
     /// Show or set how long changes are retained for watches and historical reads.
@@ -160,6 +170,7 @@ const SHARDS_SHOWN: usize = 16;
 /// Runs one of the commands.
 pub async fn run(client: &Client, command: &Cluster) -> Result<(), Failure> {
     match command {
+        Cluster::Alive(_) | Cluster::Ready(_) => Err(Failure::usage("a probe uses no ticket")),
         Cluster::Doctor(options) => checkup::run(client, options).await,
         Cluster::Verify(options) => verify::run(client, options).await,
         Cluster::Metrics(options) => metrics::run(client, options).await,

@@ -2,6 +2,7 @@
 
 pub mod backup_bar;
 pub mod connect;
+pub mod deployment;
 pub mod dry_run;
 pub mod full_disk;
 pub mod idempotency;

@@ -71,6 +71,10 @@ pub struct Identity {
     /// The peers known when this node was created. The node trusts these peers even before it has a
     /// log.
     pub peers: Vec<PeerAddr>,
+    /// The nodes that bootstrapped the cluster together, in the order of their IDs, if this node is
+    /// one of them. Each of them creates the cluster's groups, so none depends on another's disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bootstrap_nodes: Vec<PeerAddr>,
     /// Client keys that have full access until the cluster has an access list.
     pub clients: Vec<PeerId>,
     /// An operator key that has full access to this node until its next restart.
@@ -122,10 +126,17 @@ impl Identity {
             has_log,
             is_restoring,
             peers,
+            bootstrap_nodes: vec![],
             clients,
             rescuer: None,
             operator: None,
         }
+    }
+
+    /// Returns the ID and the address of each of [`Self::bootstrap_nodes`].
+    pub(crate) fn bootstrap_members(&self) -> Vec<(NodeId, String)> {
+        let addresses = self.bootstrap_nodes.iter().map(PeerAddr::to_string);
+        (1..).map(NodeId::new).zip(addresses).collect()
     }
 
     /// Returns the identity that is recorded in the storage files.

@@ -96,7 +96,7 @@ impl ShardedRaftNode {
         functions: Arc<WasmFunctions>,
     ) -> Result<Arc<ShardedRaftNode>, NodeError> {
         let NodeConfig { identity, states, timing, clock, options } = config;
-        let NodeOptions { memory_bytes, apply_threads, lease_reads } = options;
+        let NodeOptions { memory_bytes, apply_threads, lease_reads, admin_key } = options;
         let shards = identity.shards;
         let router = ShardRouter::new(shards).ok();
         let Some(router) = router else { return ShardsSnafu { shards }.fail() };
@@ -104,7 +104,7 @@ impl ShardedRaftNode {
         let heartbeat = Duration::from_millis(raft.heartbeat_interval);
         let scheduler = Arc::new(Scheduler::default());
         let observer = scheduler.clone();
-        let membership = Arc::new(Membership::new(&identity));
+        let membership = Arc::new(Membership::new(&identity).with_admin_key(admin_key));
         let transport = Arc::new(MemberTransport { wire: transport, membership });
         let opener = ReplicaOpener {
             identity,
@@ -172,14 +172,24 @@ impl ShardedRaftNode {
     /// Bootstraps a cluster consisting of this node and `members`. This must be called once per
     /// cluster, and is idempotent. Returns before the cluster is ready, which requires the other
     /// nodes to be running.
+    ///
+    /// If the identity lists [`Identity::bootstrap_nodes`], those are the members instead, and each
+    /// of them must call this.
     pub async fn initialize(&self, members: &[(NodeId, PeerAddr)]) -> Result<(), NodeError> {
         let node = &self.features.node;
-        let members = || members.iter().map(|(id, address)| (*id, address.to_string()));
         let Identity { shards, factor, .. } = node.opener().identity;
-        let placement = Placement::initial(members(), shards, factor);
+
+        // Bootstrap nodes have created the system group while opening it.
+        let mut first = node.opener().identity.bootstrap_members();
+        let has_group = !first.is_empty();
+        if !has_group {
+            first.extend(members.iter().map(|(id, address)| (*id, address.to_string())));
+        }
+
+        let placement = Placement::initial(first.clone(), shards, factor);
         let placement = placement.context(PlacementSnafu)?;
-        if let Some(system) = node.replica(ShardId::SYSTEM) {
-            placement::create_system_group(&system, members().collect()).await?;
+        if !has_group && let Some(system) = node.replica(ShardId::SYSTEM) {
+            placement::create_system_group(&system, first).await?;
         }
         node.tasks().spawn(placement::bootstrap_map(Arc::downgrade(node), placement));
         Ok(())

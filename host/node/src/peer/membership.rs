@@ -46,6 +46,8 @@ pub struct Membership {
     rescuer: Option<PeerId>,
     /// The key of the ticket in this node's own directory.
     own_operator: Option<PeerId>,
+    /// See [`crate::NodeOptions::admin_key`].
+    admin_key: Option<PeerId>,
     /// Maps each operator key to its node and to whether that node is still a member.
     operators: RwLock<BTreeMap<PeerId, (NodeId, bool)>>,
     members: RwLock<MemberLists>,
@@ -115,11 +117,17 @@ impl Membership {
             initial_members,
             rescuer,
             own_operator,
+            admin_key: None,
             operators,
             members,
             members_changed,
             outsider,
         }
+    }
+
+    /// Gives a client key full access to this node.
+    pub fn with_admin_key(self, admin_key: Option<PeerId>) -> Self {
+        Self { admin_key, ..self }
     }
 
     /// Replaces the operators. The caller must then call [`Self::set_members`].
@@ -231,8 +239,8 @@ impl Membership {
     /// Returns true if the key has full access regardless of the access list: it belongs to a node
     /// or to an operator with access to a member's disk.
     pub fn is_trusted(&self, from: PeerId) -> bool {
-        let is_local =
-            from == self.own.id || [self.rescuer, self.own_operator].contains(&Some(from));
+        let operators = [self.rescuer, self.own_operator, self.admin_key];
+        let is_local = from == self.own.id || operators.contains(&Some(from));
         is_local || self.is_member(from) || self.operated_by(from).is_some_and(|(_, is_in)| is_in)
     }
 }

@@ -42,18 +42,30 @@ pub async fn create_system_group(
 /// The map may be stale. A first member that starts this late cannot win an election, because every
 /// later membership was committed by a quorum that remembers a longer log (see `reconcile.rs`).
 pub async fn bootstrap_shard(node: &LocalNode, shard: ShardId) -> Result<(), NodeError> {
-    let map = node.map();
-    let Some(replicas) = map.placement.replicas(shard) else { return Ok(()) };
+    let members = first_members(node, shard);
     let log = node.opener().log.shard(shard);
-    let is_first_member = replicas.changes == 0 && replicas.now.contains(&node.id());
+    let is_first_member = members.iter().any(|(id, _)| *id == node.id());
     let is_new = log.is_unused() && !node.opener().dir(shard).exists();
-    if !is_first_member || !is_new || log.generation() != replicas.generation {
+    if !is_first_member || !is_new {
         return Ok(());
+    }
+    let written = log.bootstrap(raft_nodes(members)).await;
+    written.boxed().context(RaftSnafu { what: "cannot create the shard's Raft group" })
+}
+
+/// Returns the first members of a group, or none if this node no longer knows them.
+fn first_members(node: &LocalNode, shard: ShardId) -> Vec<(NodeId, String)> {
+    if shard == ShardId::SYSTEM {
+        return node.opener().identity.bootstrap_members();
+    }
+    let map = node.map();
+    let Some(replicas) = map.placement.replicas(shard) else { return vec![] };
+    if replicas.changes > 0 || node.opener().log.shard(shard).generation() != replicas.generation {
+        return vec![];
     }
     let mut members = map.replicas(shard);
     members.retain(|(id, _)| replicas.now.contains(id));
-    let written = log.bootstrap(raft_nodes(members)).await;
-    written.boxed().context(RaftSnafu { what: "cannot create the shard's Raft group" })
+    members
 }
 
 fn raft_nodes(members: Vec<(NodeId, String)>) -> BTreeMap<u64, BasicNode> {

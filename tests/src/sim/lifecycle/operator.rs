@@ -414,7 +414,8 @@ async fn bind(address: PeerAddr, cluster: &SimCluster, trace: &Trace) -> Arc<Sim
 
 /// Returns the addresses that a current ticket lists.
 fn seeds(cluster: &SimCluster) -> Vec<PeerAddr> {
-    cluster.seated().into_iter().map(node_address).collect()
+    let identities = cluster.seated().into_iter().filter_map(|number| cluster.identity(number));
+    identities.map(|identity| identity.address).collect()
 }
 
 /// Connects a client. The tenant waits here for as long as it is not a principal.
