@@ -58,6 +58,13 @@ impl Namespace {
     }
 }
 
+/// Gives the calling thread, and the threads and processes that it starts, their own mount table.
+pub fn unshare_mounts() -> io::Result<()> {
+    system::unshare_mounts()?;
+    // Otherwise, mounts could propagate to the machine's own table.
+    output(Command::new("mount").args(["--make-rprivate", "/"])).map(drop)
+}
+
 fn in_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let result = std::thread::scope(|scope| scope.spawn(work).join());
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -73,6 +80,11 @@ mod system {
         // SAFETY: the call takes no pointers.
         check(unsafe { libc::unshare(libc::CLONE_NEWNET) })?;
         File::open("/proc/thread-self/ns/net")
+    }
+
+    pub fn unshare_mounts() -> io::Result<()> {
+        // SAFETY: the call takes no pointers.
+        check(unsafe { libc::unshare(libc::CLONE_NEWNS) })
     }
 
     pub fn enter(namespace: &File) -> io::Result<()> {
@@ -106,6 +118,10 @@ mod system {
     use super::{File, io};
 
     pub fn create() -> io::Result<File> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub fn unshare_mounts() -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

@@ -55,7 +55,7 @@ pub struct Node {
     /// each node also uses the next port, for discovery
     #[arg(long, value_name = "HOST[:PORT],...", value_delimiter = ',', value_parser = peer_name)]
     #[arg(env = "ASPEN_PEERS", requires_all = ["advertise", "secret_file"])]
-    #[arg(conflicts_with_all = ["join", "relay"])]
+    #[arg(conflicts_with_all = ["join", "replace", "relay", "relay_ca"])]
     pub peers: Vec<Address>,
     /// With --peers, the file with the secret that all nodes share: at least 32 bytes of random
     /// text. It grants administrator access
