@@ -48,6 +48,7 @@ pages! {
     testing_functions: "docs/guides/testing-functions.md", "";
     edit_loop: "docs/guides/edit-loop.md", "";
     deploy: "docs/operations/deploy.md", "";
+    declarative: "docs/operations/declarative.md", "";
     zones: "docs/operations/zones.md", "";
     replica_count: "docs/operations/replica-count.md", "";
     retention: "docs/operations/retention.md", "";
