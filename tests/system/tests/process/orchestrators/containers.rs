@@ -17,7 +17,7 @@ use crate::process::server::ASPEN;
 const CONTAINERFILE: &str = include_str!("../../../../../host/aspen/package/Containerfile");
 
 /// The number of addresses. Host 0 is the test's own, and also runs the jobs.
-const HOSTS: usize = 14;
+const HOSTS: usize = 8;
 
 /// Builds a root directory in `$ROOT`, and runs the arguments in it.
 const ENTER: &str = r#"
