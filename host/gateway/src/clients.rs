@@ -152,11 +152,17 @@ impl Clients {
     fn ticket_for(&self, password: &Ticket) -> Result<Ticket> {
         let cluster =
             (self.locate)().map_err(|reason| SqlError::new(code::CANNOT_CONNECT_NOW, reason))?;
-        if cluster.cluster() != password.cluster() {
+        if !cluster.is_for(password.cluster()) && !password.is_for(cluster.cluster()) {
             return Err(invalid_password("the ticket is for another cluster"));
         }
+        // If either ticket names a cluster, the nodes must belong to it.
+        let id = if cluster.is_for(Ticket::ANY_CLUSTER) {
+            password.cluster()
+        } else {
+            cluster.cluster()
+        };
         let secret = password.secret().cloned();
-        let ticket = Ticket::new(cluster.cluster(), cluster.nodes().to_vec(), secret);
+        let ticket = Ticket::new(id, cluster.nodes().to_vec(), secret);
         Ok(ticket.map_err(invalid_password)?.with_relay(cluster.relay().cloned()))
     }
 }

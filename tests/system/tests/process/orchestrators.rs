@@ -23,9 +23,6 @@ use self::containers::{Container, Engine, Running};
 use self::manifests::{Compose, Kubernetes, text};
 use crate::process::server::{ASPEN, path};
 
-/// Whether the tests run the gateway's container.
-const RUNS_GATEWAY: bool = false;
-
 const SECRET: &str = "a secret that is at least 32 bytes long\n";
 
 const WRITERS: usize = 4;
@@ -172,9 +169,6 @@ fn assert_healthy(engine: &Engine<'_>, node: &Running) {
 
 /// Runs the gateway, and connects to it with the application's environment.
 fn check_gateway(engine: &mut Engine<'_>, gateway: &Container, app: &Container) {
-    if !RUNS_GATEWAY {
-        return;
-    }
     let mut running = engine.start("app", gateway);
     let address = format!("{}:{}", app.env["PGHOST"], app.env["PGPORT"]);
     let is_listening = || {
@@ -184,7 +178,10 @@ fn check_gateway(engine: &mut Engine<'_>, gateway: &Container, app: &Container) 
     wait_for("the gateway", is_listening).unwrap();
 
     let mut psql = engine.network.command(running.host, "psql");
-    output(psql.envs(&app.env).args(["--no-password", "--command", r"\conninfo"])).unwrap();
+    // The cluster has no functions, and only the cluster can say so.
+    psql.envs(&app.env).args(["--no-password", "--command", "CALL bank.touch()"]);
+    let error = output(&mut psql).unwrap_err().to_string();
+    assert!(error.contains("ERROR:  component bank"), "{error}");
     engine.stop(&mut running);
 }
 
