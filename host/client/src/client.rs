@@ -126,8 +126,14 @@ impl Client {
             Err(error) => {
                 let relay = socket.relay_error().filter(|_| error.kind() == ErrorKind::Unavailable);
                 close_socket(socket).await;
+                // Such a ticket derives the nodes' keys from their secret.
+                let may_be_outdated = error.kind() == ErrorKind::Unavailable
+                    && ticket.cluster() == Ticket::ANY_CLUSTER;
                 return Err(match relay {
                     Some(relay) => Error::new(error.kind(), format!("{error}; {relay}")),
+                    None if may_be_outdated => {
+                        error.with_suffix("; if their secret has changed, make a new ticket")
+                    }
                     None => error,
                 });
             }

@@ -80,6 +80,7 @@ impl DeclaredNode {
     /// # Errors
     /// Fails if the directory or a socket cannot be used, or if the node was removed.
     pub async fn start(&self, dir: &Path, options: Options) -> Result<Server, ServerError> {
+        let mut has_tried_to_join = false;
         loop {
             let directory = Directory::open(dir)?;
             if directory.is_occupied() {
@@ -97,13 +98,19 @@ impl DeclaredNode {
             }
 
             drop(directory);
+            if !has_tried_to_join {
+                // Without a quorum, an attempt takes long to fail.
+                let reason = "joining the existing cluster, which needs a quorum of its members";
+                self.endpoint.set_reason(reason.into());
+                has_tried_to_join = true;
+            }
             let reason = match Box::pin(self.join(dir, own, options)).await {
                 Ok(server) => {
                     self.endpoint.set_member(&server.directory().identity()?);
                     return Ok(server);
                 }
                 Err(ServerError::Join { source }) if is_unavailable(source.kind()) => {
-                    format!("{source}; {QUORUM_REMEDY}")
+                    format!("{QUORUM_REMEDY} ({source})")
                 }
                 Err(ServerError::Join { source }) => source.to_string(),
                 Err(ServerError::Mismatch { reason }) => reason,

@@ -308,6 +308,7 @@ pub async fn run(client: &Client, options: &Auth) -> Result<(), Failure> {
     };
     match command {
         Action::Role { role, permissions } => {
+            permissions.iter().try_for_each(check_function_name)?;
             let role = role.clone();
             let permissions = permissions.clone();
             change(AccessChange::SetRole { role, permissions }).await
@@ -406,6 +407,20 @@ async fn joining_role(client: &Client, node: Option<PeerId>) -> Result<Name, Fai
         }
     }
     Ok(role)
+}
+
+/// Rejects a function's name as a language or the gateway spells it, which would never match.
+fn check_function_name(permission: &Permission) -> Result<(), Failure> {
+    let Permission::Run { .. } = permission else { return Ok(()) };
+    let text = permission.to_string();
+    let function = text.splitn(3, ':').nth(2).unwrap_or_default().as_bytes();
+    let starts_word = |pair: &[u8]| pair[0].is_ascii_lowercase() && pair[1].is_ascii_uppercase();
+    if function.contains(&b'_') || function.windows(2).any(starts_word) {
+        return Err(Failure::usage(format!(
+            "{permission} matches no function: write the name in kebab case, such as place-order"
+        )));
+    }
+    Ok(())
 }
 
 fn ensure_exists(what: &str, name: &impl Display, exists: bool) -> Result<(), Failure> {

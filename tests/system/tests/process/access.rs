@@ -24,6 +24,8 @@ fn process_principal_can_be_restricted_to_one_function() {
         begins.starts_with("access control is disabled: all tickets have full access"),
         "{begins}"
     );
+    node.fails("auth role till call:bank:open_account", 2, "kebab case");
+    node.fails("auth role till query:bank:openAccount", 2, "kebab case");
     node.ok(&["auth", "role", "till", "call:bank:balance", "read:catalog/*"]);
     let till = node.ok(&["auth", "add", "till-1", "--role", "till"]);
 

@@ -57,7 +57,13 @@ pub async fn ready(options: &Probe) -> Result<(), Failure> {
     let ticket = secret.ticket(&[own.addr], Some(secret.admin_key())).map_err(Failure::usage)?;
     let limits = Options::default().timeout(REQUEST_TIMEOUT).attempt_timeout(REQUEST_TIMEOUT);
     let client = Client::connect_with(&ticket, limits).await;
-    let client = client.map_err(|error| not_ready(&error.to_string()))?;
+    let client = client.map_err(|error| {
+        not_ready(&format!(
+            "the node is running, but does not serve clients at {}. It may be starting, or may \
+             have been removed from the cluster: see its log ({error})",
+            own.addr
+        ))
+    })?;
     let found = unreadiness(&client, own).await;
     disconnect(&client).await;
 
