@@ -134,10 +134,11 @@ impl Wire {
             match header(&self.input) {
                 Some((b'X', _)) => return Err(End::Closed),
                 Some((b'p', size @ HEADER_BYTES..=SMALL_MESSAGE_BYTES_MAX)) => {
-                    if self.input.len() >= size {
+                    if let Some(mut body) = self.input.get(HEADER_BYTES..size) {
+                        let password = terminated(&mut body)?.to_string();
+                        self.input.advance(size);
                         self.deadline = None;
-                        let message = self.input.split_to(size);
-                        return Ok(terminated(&mut &message[HEADER_BYTES..])?.into());
+                        return Ok(password);
                     }
                 }
                 Some(_) => return Err(SqlError::protocol("expected a password").into()),
