@@ -20,6 +20,7 @@ const BYTES: u8 = 0x40;
 const TEXT: u8 = 0x60;
 pub(crate) const ARRAY: u8 = 0x80;
 const MAP: u8 = 0xa0;
+#[cfg(not(target_arch = "wasm32"))]
 const TAG: u8 = 0xc0;
 const BIG_UNSIGNED: u8 = 0xc2;
 const BIG_NEGATIVE: u8 = 0xc3;
@@ -144,6 +145,7 @@ impl<'a> Token<'a> {
 
 /// Takes the head of an item off `input`: its major type and its argument (RFC 8949, 3).
 #[inline]
+#[cfg(not(target_arch = "wasm32"))]
 pub(crate) fn take_head(input: &mut &[u8]) -> Option<(u8, u64)> {
     let first = *input.split_off_first()?;
     let argument = match first & 0x1f {
@@ -159,6 +161,7 @@ pub(crate) fn take_head(input: &mut &[u8]) -> Option<(u8, u64)> {
 
 /// Takes a value of any type off `input`, without checking its content.
 #[inline]
+#[cfg(not(target_arch = "wasm32"))]
 pub(crate) fn take_value<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let start = *input;
     let mut remaining = 1_u64;
