@@ -10,34 +10,34 @@ pub mod wire {
     }
 
     pub struct Nested {
-        big_number: u64,
-        price: Decimal,
-        tags: Vec<String>,
+        pub big_number: u64,
+        pub price: Decimal,
+        pub tags: Vec<String>,
     }
 
     pub struct Everything {
-        truth: bool,
-        tiny: i8,
-        short: u16,
-        long: i64,
-        huge: u64,
-        single: f32,
-        double: f64,
-        price: Decimal,
-        letter: char,
-        text: String,
-        color: Color,
-        bytes: Vec<u8>,
-        day: Date,
-        time: Timestamp,
-        id: Uuid,
-        nested: Nested,
-        missing: Option<i32>,
+        pub truth: bool,
+        pub tiny: i8,
+        pub short: u16,
+        pub long: i64,
+        pub huge: u64,
+        pub single: f32,
+        pub double: f64,
+        pub price: Decimal,
+        pub letter: char,
+        pub text: String,
+        pub color: Color,
+        pub bytes: Vec<u8>,
+        pub day: Date,
+        pub time: Timestamp,
+        pub id: Uuid,
+        pub nested: Nested,
+        pub missing: Option<i32>,
     }
 
     pub struct Line {
-        position: u32,
-        text: String,
+        pub position: u32,
+        pub text: String,
     }
 
     pub enum Problem {
