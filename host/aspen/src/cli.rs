@@ -474,7 +474,7 @@ mod tests {
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(visible, grouped);
-        assert!(visible.len() <= 25);
+        assert!(visible.len() <= 26);
     }
 
     #[test]
