@@ -119,6 +119,11 @@ impl Access {
         Ok(fallback)
     }
 
+    /// Returns true if each request returns at most one row.
+    pub fn is_unique(&self) -> bool {
+        self.is_unique
+    }
+
     pub fn is_full_scan(&self) -> bool {
         self.equal.is_empty() && self.bounded.is_none()
     }

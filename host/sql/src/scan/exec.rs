@@ -166,7 +166,10 @@ impl ScanExec {
 
         let cache = &self.reads.cache;
         let needed = mask(&self.projection);
-        if !candidates[0].is_lookup()
+        // A join's keys may select most of the table, unless each selects one row.
+        let is_cheaper_than_cache =
+            self.access.is_lookup() || (candidates[0].is_lookup() && candidates[0].is_unique());
+        if !is_cheaper_than_cache
             && let Some((batches, columns)) = cache.get(self.table.name(), needed)
         {
             return Ok(stream::iter(batches).map(move |all| self.project(&all, columns)).boxed());
