@@ -418,7 +418,18 @@ impl Type {
         }
     }
 
-    /// Reads JSON in the format in which a [`Value`] is displayed. Integers may be quoted.
+    /// If this is a record, adds a null to `entries` for each optional field that they omit.
+    pub fn add_omitted_options(&self, entries: &mut Vec<(String, Value)>) {
+        let Self::Record(fields) = self else { return };
+        for (name, ty) in fields {
+            if matches!(ty, Self::Option(_)) && entries.iter().all(|(given, _)| given != name) {
+                entries.push((name.clone(), Value::Null));
+            }
+        }
+    }
+
+    /// Reads JSON in the format in which a [`Value`] is displayed. Integers may be quoted, and a
+    /// record may omit its options.
     ///
     /// # Errors
     /// `Invalid` if the JSON has another type.
@@ -481,7 +492,11 @@ fn from_json(ty: Option<&Type>, json: &Json) -> Value {
             let entry = |(name, value): (&String, _)| {
                 (name.clone(), from_json(ty.and_then(|ty| ty.member(name)), value))
             };
-            Value::Map(entries.iter().map(entry).collect())
+            let mut entries = entries.iter().map(entry).collect();
+            if let Some(ty) = ty {
+                ty.add_omitted_options(&mut entries);
+            }
+            Value::Map(entries)
         }
     }
 }

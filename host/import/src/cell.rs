@@ -112,7 +112,9 @@ impl Literal<'_> {
                 self.items(close, |it, at| it.value(types.get(at)?)).map(Value::List)
             }
             (Type::Map(_) | Type::Record(_), Some('}')) => {
-                self.items('}', |it, _| it.entry(ty)).map(Value::Map)
+                let mut entries = self.items('}', |it, _| it.entry(ty))?;
+                ty.add_omitted_options(&mut entries);
+                Some(Value::Map(entries))
             }
             (_, Some(_)) if self.is_python || self.rest.starts_with('{') => None,
             _ => self.scalar(ty),
@@ -331,6 +333,16 @@ mod tests {
         ] {
             assert_eq!(parse(ty, text).as_deref(), Some(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn nested_record_may_omit_only_its_options() {
+        let options = || json!({"record": {"a": {"option": "u8"}, "b": {"option": "u8"}}});
+        assert_eq!(parse(options(), "{}").unwrap(), r#"{"a":null,"b":null}"#);
+        assert_eq!(parse(options(), "{'b': 1}").unwrap(), r#"{"a":null,"b":1}"#);
+        let list = json!({"list": {"option": options()}});
+        assert_eq!(parse(list, r#"[{"a": 1}, null]"#).unwrap(), r#"[{"a":1,"b":null},null]"#);
+        assert_eq!(parse(json!({"record": {"a": "u8"}}), "{}"), None);
     }
 
     #[test]
