@@ -279,6 +279,7 @@ fn suggest_grouped(mut error: clap::Error) -> clap::Error {
 fn done(written: std::io::Result<()>) -> ExitCode {
     match written {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("aspen: cannot write the output: {error}");
             ExitCode::FAILURE

@@ -4,6 +4,7 @@
 //! backup and toolchain crates.
 //!
 //! Modules in dependency order; each may import only earlier ones:
+//! - `stderr`: messages on standard error
 //! - `failure`: command failures and exit codes
 //! - `panic_hook`: the exit after a panic
 //! - `print`: lines, sizes, times and records on standard output
@@ -19,6 +20,8 @@
 
 extern crate tokio_real as tokio;
 
+#[macro_use]
+pub mod stderr;
 pub mod failure;
 pub mod panic_hook;
 pub mod print;

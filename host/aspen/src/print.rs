@@ -11,6 +11,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value as Json, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use tokio_real::io::Interest;
+use tokio_real::io::unix::AsyncFd;
 
 use crate::failure::Failure;
 
@@ -45,6 +47,18 @@ pub fn try_print(bytes: &[u8]) -> Result<bool, Failure> {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(Failure::other(format!("cannot write to standard output: {error}"))),
     }
+}
+
+/// Waits until the reader of standard output has closed the pipe.
+#[expect(deprecated, reason = "it is unsound only for a descriptor that may be closed or replaced")]
+pub async fn output_closed() {
+    // A file cannot be polled, and has no reader that could close it.
+    if let Ok(output) = AsyncFd::with_interest(std::io::stdout(), Interest::ERROR)
+        && output.ready(Interest::ERROR).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
 }
 
 /// Prints a component's warnings to standard error.

@@ -1,7 +1,6 @@
 //! Runs a command as a process: the log, the async runtime and the exit code. The binaries `aspen`
 //! and `aspen-sql` share it.
 
-use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -28,8 +27,7 @@ pub fn run(
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let Err(failure) = run_with_log(cli, runtime, command) else { return ExitCode::SUCCESS };
     if !failure.message.is_empty() {
-        // The exit code still reports the failure if standard error is closed.
-        let _ = writeln!(std::io::stderr(), "aspen: {}", failure.message);
+        eprintln!("aspen: {}", failure.message);
     }
     ExitCode::from(failure.code())
 }

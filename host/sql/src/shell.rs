@@ -67,7 +67,7 @@ pub async fn run(client: &Client, options: &Sql) -> Result<(), Failure> {
             _ => session.run(&line).await,
         };
         if let Err(failure) = done {
-            eprintln!("aspen: {}", failure.message);
+            aspen::stderr::write_line(format_args!("aspen: {}", failure.message));
         }
     }
 }

@@ -13,7 +13,9 @@ use serde_json::{Value as Json, json};
 use crate::commands::common::serving::{exit_on_signal_if_blocked, stop_signal};
 use crate::commands::common::values::{at, bytes, duration, key, millis, prefix};
 use crate::failure::Failure;
-use crate::print::{bytes_json, exact_time, print_json, print_line, size, time, try_print, vals};
+use crate::print::{
+    bytes_json, exact_time, output_closed, print_json, print_line, size, time, try_print, vals,
+};
 use crate::rows::Rows;
 use crate::txn_print::print_ms;
 
@@ -144,6 +146,7 @@ pub async fn watch(
     }
     let mut watch = client.watch(range, wanted).await?;
     let mut end = pin!(end());
+    let mut closed = pin!(output_closed());
     let mut left = options.commits.unwrap_or(u64::MAX);
     let rows = &mut Rows::default();
     while left > 0 {
@@ -154,6 +157,7 @@ pub async fn watch(
                 continue;
             }
             _ = &mut end => break,
+            () = &mut closed => return Ok(()),
         };
         let Some(set) = unless_unavailable(next)? else { continue };
         rows.prepare_changes(client, std::slice::from_ref(&set)).await;

@@ -80,7 +80,7 @@ pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
     loop {
         if std::io::stdout().is_terminal() {
             // Clear the screen with the ECMA-48 sequences CUP (move cursor) and ED (erase display).
-            print!("\x1b[H\x1b[2J");
+            crate::print::print_bytes(b"\x1b[H\x1b[2J")?;
         }
         match poll_once(sample(client, options)).await {
             // Keep polling, because the cluster may recover.
@@ -91,7 +91,10 @@ pub async fn run(client: &Client, options: &Status) -> Result<(), Failure> {
             Err(failure) if failure.message.is_empty() => {}
             sampled => sampled?,
         }
-        sleep(every).await;
+        tokio_real::select! {
+            () = sleep(every) => {}
+            () = crate::print::output_closed() => return Ok(()),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Functions, tables and cross-shard transactions through a leader failure, and what nodes log.
 
 use std::io::Write;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 use aspen_testbed::{Process, output, wait_for};
 
@@ -76,6 +76,45 @@ fn node_serves_and_stops_while_nothing_reads_its_log() {
         Process::start(&mut shell(r#"exec "$0" node --data data --init 2> log"#)).unwrap();
     output(&mut shell(r#""$0" --connect data put key value"#)).unwrap();
     node.stop().unwrap();
+}
+
+#[test]
+fn commands_end_quietly_and_a_node_serves_if_their_output_is_closed() {
+    let directory = tempfile::tempdir().unwrap();
+    let aspen = |arguments: &str| {
+        // Dropping the reader closes the pipe.
+        let (_, closed) = std::io::pipe().unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_aspen"));
+        command.args(arguments.split(' ')).current_dir(&directory).env("ASPEN_CONNECT", "data");
+        command.stdout(closed.try_clone().unwrap()).stderr(closed);
+        command
+    };
+    let mut node = KillOnDrop(aspen("node --data data --init").spawn().unwrap());
+    wait_for("the node", || Ok(aspen("put a 1").status()?.success())).unwrap();
+
+    for (arguments, code) in [
+        ("put b 2", 0),
+        ("scan", 0),
+        ("watch", 0),
+        ("status --watch 1s", 0),
+        ("debug completions bash", 0),
+        ("--help", 0),
+        ("get missing", 4),
+    ] {
+        assert_eq!(aspen(arguments).status().unwrap().code(), Some(code), "{arguments}");
+    }
+    // With a limit, a scan also writes a note to standard error.
+    assert!(aspen("scan --limit 1").stdout(Stdio::null()).status().unwrap().success());
+    assert_eq!(node.0.try_wait().unwrap(), None);
+}
+
+/// Unlike a [`Process`], it keeps the output that its command was given.
+struct KillOnDrop(Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
 }
 
 #[test]
