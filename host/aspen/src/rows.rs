@@ -57,7 +57,7 @@ impl Rows {
         let mut stored = value.as_bytes();
         let table = self.0.get(table_of(key)?).and_then(|(_, table)| table.as_ref());
         if let Some(row) = table.and_then(|table| Row::decode(table, stored).ok()) {
-            return Some(row.fields.to_string());
+            return Some(row.with_short_floats().fields.to_string());
         }
         Token::read(&mut stored).ok()?.to_integer()?;
         Some(FieldValue::List(FieldValue::decode(stored).ok()?.into_list().ok()?).to_string())

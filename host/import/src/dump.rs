@@ -123,6 +123,10 @@ impl<R: BufRead> Dump<R> {
 
     fn read_statement(&mut self, statement: &[Token]) -> Result<Option<Block>, String> {
         let mut tokens = Tokens(statement);
+        if self.has_footer && is_rails_migration(tokens) {
+            self.definitions.catalog.omit("rows", "the versions of Rails' migrations".into());
+            return Ok(None);
+        }
         if !tokens.take("copy") {
             return self.definitions.read(tokens).map(|()| None);
         }
@@ -141,6 +145,13 @@ impl<R: BufRead> Dump<R> {
     fn incomplete(&self) -> String {
         format!("the dump is incomplete: it ends at line {}; copy or create it again", self.lines)
     }
+}
+
+/// Returns true for the statement that Rails appends to a dump in its `structure.sql`.
+fn is_rails_migration(mut tokens: Tokens<'_>) -> bool {
+    // An application may give its tables a prefix or a suffix.
+    tokens.take("insert into")
+        && tokens.take_identifier().is_some_and(|table| table.contains("schema_migrations"))
 }
 
 impl<R: BufRead> BufRead for Dump<R> {

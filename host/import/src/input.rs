@@ -47,8 +47,12 @@ const UNSUPPORTED: [(&[u8], &str, &str); 13] = [
 ];
 
 /// How SQL scripts start, in upper case.
-const SQL_STARTS: [&str; 9] =
-    ["--", "/*", "BEGIN", "CREATE ", "DROP ", "INSERT ", "PRAGMA ", "SET ", "USE "];
+const SQL_STARTS: [&str; 10] =
+    ["--", "/*", "BEGIN", "CREATE ", "DROP ", "INSERT ", "PRAGMA ", "SET ", "USE ", "\\RESTRICT "];
+
+/// A statement at the start of every dump since 2018. It identifies Rails' `structure.sql`, which
+/// lacks the first comments.
+const DUMP_PREAMBLE: &str = "SELECT pg_catalog.set_config('search_path', '', false);";
 
 /// The formats that the binary `aspen-sql` reads and writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,7 +129,7 @@ fn recognize(prefix: &[u8], may_be_csv: bool) -> Result<bool, String> {
         return Ok(false);
     }
     for line in text.lines() {
-        if line == "-- PostgreSQL database dump" {
+        if line == "-- PostgreSQL database dump" || line == DUMP_PREAMBLE {
             return Ok(true);
         }
         if line == "-- PostgreSQL database cluster dump" {

@@ -582,13 +582,27 @@ fn parse_cells<'a, 't>(
                     fields.push((&*column.field.name, Value::Integer(number.into())));
                 }
                 _ => {
-                    let value = column.parse(cell, null)?;
+                    let mut value = column.parse(cell, null)?;
+                    if column.is_padded {
+                        trim_elements(&mut value);
+                    }
                     fields.push((&*column.field.name, value));
                 }
             }
         }
     }
     Ok(fields)
+}
+
+/// Removes the padding from the elements of a `character(n)[]`.
+fn trim_elements(value: &mut Value) {
+    let Value::List(items) = value else { return };
+    for item in items {
+        match item {
+            Value::Text(text) => text.truncate(text.trim_end_matches(' ').len()),
+            nested => trim_elements(nested),
+        }
+    }
 }
 
 fn parse_json<'a>(

@@ -26,7 +26,9 @@ pub struct Catalog {
     pub domains: BTreeMap<Name, Column>,
     /// The attributes of each composite type, which a table can have as its columns.
     pub composites: BTreeMap<Name, Vec<Column>>,
-    /// The objects and properties that have no counterpart, by kind.
+    /// The position of each sequence, in words, unless the dump has no data.
+    pub sequences: BTreeMap<Name, Option<String>>,
+    /// The other objects and properties that have no counterpart, by kind.
     pub omitted: BTreeMap<String, Vec<String>>,
 }
 
@@ -51,7 +53,7 @@ pub struct Column {
     pub type_name: String,
     /// The corresponding type, if there is one.
     pub ty: Option<Type>,
-    /// True for `character(n)`, whose trailing spaces have no meaning.
+    /// True for `character(n)` or an array of it, whose trailing spaces have no meaning.
     pub is_padded: bool,
     /// True if it has a `COLLATE` clause.
     pub has_collation: bool,

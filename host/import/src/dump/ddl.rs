@@ -7,7 +7,7 @@ use aspen_tables::limits::DECIMAL_DIGITS_MAX;
 use aspen_tables::types::Type;
 
 use super::catalog::{Catalog, Column, Index, IndexKind, Name, Table};
-use super::lexer::{Token, Tokens};
+use super::lexer::{Lexer, Token, Tokens};
 
 /// The keywords that can follow the type of a column or a domain.
 const AFTER_TYPE: [&str; 11] = [
@@ -24,12 +24,15 @@ const AFTER_TYPE: [&str; 11] = [
     "unique",
 ];
 
+/// The keywords that can follow a default.
+const AFTER_DEFAULT: [&str; 4] = ["check", "collate", "constraint", "not null"];
+
 /// The keywords that start a constraint in the list of a table's columns.
 const CONSTRAINTS: [&str; 6] = ["check", "constraint", "foreign", "not", "primary", "unique"];
 
 /// The kinds of objects in a dump's comments that are carried over, are listed from their
 /// statements, or are only a part of another object.
-const UNLISTED_KINDS: [&str; 19] = [
+const UNLISTED_KINDS: [&str; 20] = [
     "CHECK CONSTRAINT",
     "CONSTRAINT",
     "DATABASE",
@@ -41,6 +44,7 @@ const UNLISTED_KINDS: [&str; 19] = [
     "INDEX ATTACH",
     "MATERIALIZED VIEW DATA",
     "SCHEMA",
+    "SEQUENCE",
     "SEQUENCE OWNED BY",
     "SEQUENCE SET",
     "SHELL TYPE",
@@ -99,6 +103,9 @@ impl Definitions {
             {
                 return Err("this dump is for pg_upgrade; omit --binary-upgrade".into());
             }
+            self.set_sequence(tokens);
+        } else if tokens.take("create sequence") || tokens.take("create unlogged sequence") {
+            self.create_sequence(tokens);
         } else if tokens.take("create foreign table") {
             let name = self.create_table(tokens).ok_or("cannot read this foreign table")?;
             self.catalog.tables.entry(name).or_default().is_foreign = true;
@@ -192,8 +199,8 @@ impl Definitions {
             let place = format!("{name}.{}", column.name);
             if column.is_generated {
                 self.catalog.omit("generated columns", place);
-            } else if item.has("default") {
-                self.catalog.omit("defaults", place);
+            } else if let Some(default) = default_in(item) {
+                self.catalog.omit("defaults", format!("{place}: `{default}`"));
             }
             match table.columns.iter_mut().find(|typed| typed.name == column.name) {
                 Some(typed) => typed.restrict(&column),
@@ -235,8 +242,8 @@ impl Definitions {
         if tokens.has("check") {
             self.catalog.omit("check constraints", format!("domain {name}"));
         }
-        if tokens.has("default") {
-            self.catalog.omit("defaults", format!("domain {name}"));
+        if let Some(default) = default_in(tokens) {
+            self.catalog.omit("defaults", format!("domain {name}: `{default}`"));
         }
         let column = self.column("", tokens);
         self.catalog.domains.insert(name, column);
@@ -302,7 +309,6 @@ impl Definitions {
         if is_array {
             column.ty = column.ty.map(|element| Type::List(Box::new(element)));
             column.type_name += "[]";
-            column.is_padded = false;
             column.is_required = false;
         }
         column
@@ -321,10 +327,44 @@ impl Definitions {
             self.add_constraint(&name, tokens);
         } else if tokens.take("alter column") {
             let column = tokens.take_identifier()?;
-            if tokens.take("set default") || tokens.take("add generated") {
-                self.catalog.omit("defaults", format!("{name}.{column}"));
+            if tokens.take("set default") {
+                self.catalog.omit("defaults", format!("{name}.{column}: `{tokens}`"));
+            } else if tokens.take("add generated") {
+                let mut what = format!("{name}.{column}: an identity");
+                if let Some(sequence) = self.create_identity(tokens) {
+                    what += &format!(", from the sequence {sequence}");
+                }
+                self.catalog.omit("defaults", what);
             }
         }
+        Some(())
+    }
+
+    fn create_sequence(&mut self, mut tokens: Tokens<'_>) -> Option<Name> {
+        let name = self.take_name(&mut tokens)?;
+        self.catalog.sequences.insert(name.clone(), None);
+        Some(name)
+    }
+
+    /// Reads `ALWAYS AS IDENTITY (SEQUENCE NAME ...)`, and returns that name.
+    fn create_identity(&mut self, tokens: Tokens<'_>) -> Option<Name> {
+        let options = tokens.after("identity")?.take_list()?;
+        self.create_sequence(options.first()?.after("sequence name")?)
+    }
+
+    /// Reads `.setval('public.film_id_seq', 42, true)`.
+    fn set_sequence(&mut self, mut tokens: Tokens<'_>) -> Option<()> {
+        if !tokens.take_symbol('.') || !tokens.take("setval") {
+            return None;
+        }
+        let [Tokens([Token::Text(name)]), value, is_used] = tokens.take_list()?[..] else {
+            return None;
+        };
+        // The string holds a name in the syntax of SQL.
+        let name = Lexer::default().read_line(&format!("{name};")).pop()?;
+        let name = self.take_name(&mut Tokens(&name))?;
+        let which = if is_used.has("true") { "last" } else { "next" };
+        self.catalog.sequences.insert(name, Some(format!("its {which} value is {value}")));
         Some(())
     }
 
@@ -386,6 +426,14 @@ impl Definitions {
 
 fn starts_with_any(tokens: Tokens<'_>, keywords: &[&str]) -> bool {
     matches!(tokens.0, [Token::Word(word), ..] if keywords.contains(&&**word))
+}
+
+/// Returns the expression after `DEFAULT` in the definition of a column or a domain.
+fn default_in(definition: Tokens<'_>) -> Option<Tokens<'_>> {
+    let start = definition.after("default")?;
+    let mut rest = start;
+    while !AFTER_DEFAULT.iter().any(|keywords| { rest }.take(keywords)) && rest.skip() {}
+    Some(Tokens(&start.0[..start.0.len() - rest.0.len()]))
 }
 
 /// Returns an index on whole columns, or the reason why it is of another kind.

@@ -4,6 +4,8 @@
 //! Out of scope: the grammar. An SQL parser would reject a table for any default or constraint that
 //! it does not know, and an import needs none of those.
 
+use std::fmt;
+
 /// A token. Operators are split into their characters.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Token {
@@ -254,6 +256,31 @@ impl<'a> Tokens<'a> {
 
     pub fn has(self, keywords: &str) -> bool {
         self.after(keywords).is_some()
+    }
+}
+
+/// Formats the tokens as SQL on one line, with spaces only between words and after commas.
+impl fmt::Display for Tokens<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut needs_space = false;
+        for token in self.0 {
+            if needs_space && !matches!(token, Token::Symbol(_)) {
+                f.write_str(" ")?;
+            }
+            match token {
+                Token::Word(word) => f.write_str(word)?,
+                Token::Quoted(name) => write!(f, "\"{}\"", name.replace('"', "\"\""))?,
+                Token::Text(text) if text.contains('\n') => {
+                    let escaped = text.replace('\\', r"\\").replace('\n', r"\n");
+                    write!(f, "E'{}'", escaped.replace('\'', "''"))?;
+                }
+                Token::Text(text) => write!(f, "'{}'", text.replace('\'', "''"))?,
+                Token::Symbol(symbol) => write!(f, "{symbol}")?,
+            }
+            needs_space = matches!(token, Token::Symbol(')' | ']' | ','))
+                || !matches!(token, Token::Symbol(_));
+        }
+        Ok(())
     }
 }
 

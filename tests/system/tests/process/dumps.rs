@@ -92,6 +92,8 @@ fn move_database(language: Language, port: &str, dump_options: &str) {
         "public.Class (filmID) to public.film",
         "film_by_lower_title on public.film: it has an expression",
         "public.film.is_long",
+        "public.film.price: `4.99`",
+        "public.film_id_seq: its last value is 2",
         "public.film.length is a string instead of interval",
         "public.city.founded is a string, because date cannot hold -infinity",
     ] {
@@ -281,13 +283,31 @@ fn process_import_of_a_dump_never_succeeds_with_rows_missing() {
     }
     assert_eq!(node.does("table export staff"), "");
 
-    // Only the parent of the partitions was dumped.
+    // Either there are no partitions, or only their parent was dumped.
     let parent = "CREATE TABLE public.log (id integer) PARTITION BY LIST (id);";
     create(&node, "log", "id u32", &["id"], json!([]));
     let line = import(&format!("{staff}; {parent}\n{rows}"));
-    node.fails(&line, 2, "the dump defines public.log, but lacks the rows");
+    node.warns(&format!("{line} --dry-run"), "public.log has no partitions in the dump");
     let totals = r#"{"rejected":0,"tables":{"staff":{"rejected":0,"written":1}},"written":1}"#;
     assert_eq!(node.does(&format!("{line} --exclude-table log --json")), totals);
+}
+
+#[test]
+fn process_imported_values_print_without_padding_or_extra_digits() {
+    let node = Node::start(1);
+    let fields = r#"id u32; ratio f32; codes {"list":{"option":"string"}}"#;
+    let index = json!([{"name": "per_ratio", "kind": "count", "fields": ["ratio"]}]);
+    create(&node, "item", fields, &["id"], index);
+    let statements = "CREATE TABLE public.item (id integer, ratio real, codes character(3)[]);
+        COPY public.item (id, ratio, codes) FROM stdin;\n1\t0.1\t{\"a  \",NULL,\" b \"}\n\\.";
+    node.does(&format!("data import {}", dump(&node, statements)));
+
+    let row = r#"{"id":1,"ratio":0.1,"codes":["a",null," b"]}"#;
+    assert_eq!(node.does("table scan item"), row);
+    let stored = node.does("scan @table/item/row/");
+    assert!(stored.contains(row), "{stored}");
+    let groups = node.does("table scan item 1 --index per_ratio --groups");
+    assert!(groups.contains(r#""ratio":0.1}"#), "{groups}");
 }
 
 #[test]

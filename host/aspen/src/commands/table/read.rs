@@ -105,7 +105,8 @@ pub async fn scan(client: &Client, options: &Scan) -> Result<(), Failure> {
     if options.groups {
         let mut lines = String::new();
         for Group { key, count, sum } in client.tables().groups(name, &query, at).await? {
-            lines += &format!("{{\"key\":{},{}}}\n", key.fields, total_members(count, &sum));
+            let key = key.with_short_floats().fields;
+            lines += &format!("{{\"key\":{key},{}}}\n", total_members(count, &sum));
         }
         return try_print(lines.as_bytes()).map(|_| ());
     }
