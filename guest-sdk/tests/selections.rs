@@ -161,6 +161,21 @@ fn cursor_resumes_a_merged_selection_in_a_later_call() {
 }
 
 #[test]
+fn page_of_no_rows_has_a_cursor_if_rows_follow() {
+    tasks().run(|| {
+        let all = ids(Task::latest());
+        for skipped in 0..all.len() {
+            let (rows, cursor) = Task::latest().skip(skipped).page(0);
+            assert!(rows.is_empty() && cursor.is_some());
+            assert_eq!(Task::latest().after(cursor.clone()).page(0).1, cursor);
+            assert_eq!(ids(Task::latest().after(cursor)), all[skipped..]);
+        }
+        assert_eq!(Task::latest().skip(all.len()).page(0).1, None);
+        assert_eq!(Task::latest().limit(0).page(0).1, None);
+    });
+}
+
+#[test]
 fn index_on_a_list_selects_each_row_once() {
     tasks().run(|| {
         assert_eq!(ids(Task::by_label().eq("ui")), [1, 6, 4]);

@@ -51,6 +51,9 @@ _PAGE_GROWTH, _PAGE_MAX = 4, 256
 
 _COUNT_MAX = (1 << 63) - 1
 
+# The host takes this cursor to precede all rows.
+_START_CURSOR = b"\0"
+
 _declared: "list[Table[Any]]" = []
 
 # The numbers by which the host recognizes the pages of one iteration.
@@ -455,6 +458,8 @@ class Select(_Selection, Generic[Row]):
         The cursor is valid in later calls with the same index and direction.
         """
         limit = min(to_int("limit", limit, 0, (1 << 32) - 1), self._limit)
+        if limit == 0:
+            return [], self._cursor_before_first_row()
         rows: list[Row] = []
         more, cursor = True, self._cursor
         while more and len(rows) < limit:
@@ -462,6 +467,14 @@ class Select(_Selection, Generic[Row]):
             rows += found
             cursor = _cursor_after(cursors, len(found))
         return rows, cursor if more and len(rows) < self._limit else None
+
+    def _cursor_before_first_row(self) -> bytes | None:
+        if not self.exists():
+            return None
+        if self._skip == 0:
+            return self._cursor or _START_CURSOR
+        # This is the cursor of the last row that is skipped.
+        return self._with(_skip=self._skip - 1, _limit=_COUNT_MAX).page(1)[1]
 
     def __iter__(self) -> Iterator[Row]:
         table, more, cursor = self._table, True, self._cursor

@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 
+use aspen_tables::cursor::START_CURSOR;
+
 use super::codec::{Decoder, Encoder};
 use super::column::{Argument, Column, Summand};
 use super::projection::{Projection, Whole};
@@ -206,11 +208,30 @@ impl<T: Table, Next, P: Projection<T>> Select<T, Next, P> {
     /// Returns up to `limit` rows, and a cursor for [`Self::after`] if more rows follow. The cursor
     /// is valid in later calls with the same index and direction.
     pub fn page(mut self, limit: u32) -> (Vec<P::Output>, Option<Vec<u8>>) {
+        if limit == 0 {
+            return (vec![], self.cursor_before_first_row());
+        }
         let rows = (1..=limit).rev().map_while(|left| self.read(Some(left))).collect();
         let page = self.state.leave_page();
         let is_at_end = page.is_last && page.offset == page.encoded.len();
         let is_done = is_at_end || self.state.remaining == Some(0);
         (rows, self.state.cursor.filter(|_| !is_done))
+    }
+
+    /// Returns the cursor that precedes the first row, if there is a row.
+    fn cursor_before_first_row(mut self) -> Option<Vec<u8>> {
+        self.state.leave_page();
+        if self.state.remaining == Some(0) {
+            return None;
+        }
+        if self.state.skip > 0 {
+            // This is the cursor of the last row that is skipped.
+            self.state.skip -= 1;
+            self.state.remaining = None;
+            return self.page(1).1;
+        }
+        let cursor = self.state.cursor.clone().unwrap_or_else(|| START_CURSOR.into());
+        self.exists().then_some(cursor)
     }
 
     /// Executes an operation that takes ROWS and returns their number.

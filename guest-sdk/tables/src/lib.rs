@@ -11,6 +11,7 @@
 //! - `limits`, `error`: bounds and errors
 //! - `scalar`: decimals, dates, timestamps and UUIDs
 //! - `cbor`, `tuple`: the encodings of values and keys
+//! - `cursor`: the cursor before all rows
 //! - `value`, `types`, `schema`: dynamic values, their types, and table declarations
 //! - `codec`: the stored encoding of typed values, and the messages to functions
 //! - `component`: the schemas in a WebAssembly component
@@ -30,6 +31,7 @@ mod error;
 pub mod scalar;
 pub mod cbor;
 pub mod tuple;
+pub mod cursor;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod value;
 #[cfg(not(target_arch = "wasm32"))]

@@ -13,6 +13,7 @@
 
 use std::ops::{Bound, Range};
 
+use crate::cursor::START_CURSOR;
 use crate::error::TableError;
 use crate::error::TableErrorKind::Invalid;
 use crate::layout::{self, KeyWriter, Shape, checksum, conform_all, ordering};
@@ -211,6 +212,9 @@ impl Selection {
         cursor: &[u8],
         reverse: bool,
     ) -> Result<(), TableError> {
+        if cursor == START_CURSOR {
+            return Ok(());
+        }
         let position = self.position(prefix, cursor)?;
         if !self.is_merged() {
             for span in spans {

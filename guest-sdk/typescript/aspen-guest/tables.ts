@@ -29,6 +29,9 @@ const TABLE_NAME = native.compile(typeOf('tuple', typeOf('string')));
 const PAGE_FIRST = 4;
 const PAGE_MAX = 256;
 
+/** The host takes this cursor to precede all rows. */
+const START_CURSOR = [0];
+
 /** The most keys or rows that the host reads in one operation. */
 const KEYS_MAX = 1000;
 
@@ -364,6 +367,7 @@ export class Select<Row, Field = never> {
    * in later calls with the same index and direction.
    */
   page(limit: number): { rows: Row[]; cursor: Uint8Array | undefined } {
+    if (limit === 0) return { rows: [], cursor: this.#cursorBeforeFirstRow() };
     const scan = new Scan<Row>(this.#query);
     const rows = scan.readRows(checkedCount(limit, 'limit'));
     return { rows, cursor: scan.more ? scan.cursor : undefined };
@@ -371,6 +375,14 @@ export class Select<Row, Field = never> {
 
   [Symbol.iterator](): Iterator<Row, undefined> {
     return new Scan<Row>(this.#query, (iterators += 1n)).rows();
+  }
+
+  #cursorBeforeFirstRow(): Uint8Array | undefined {
+    const { cursor, skip } = this.#query;
+    if (!this.exists()) return undefined;
+    if (skip === 0) return cursor ?? Uint8Array.from(START_CURSOR);
+    // This is the cursor of the last row that is skipped.
+    return new Select({ ...this.#query, skip: skip - 1, limit: Infinity }).page(1).cursor;
   }
 
   #execute(operation: number, limit: number): number {

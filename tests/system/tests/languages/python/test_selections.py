@@ -72,6 +72,14 @@ class SelectionTest(unittest.TestCase):
             self.assertEqual(ids, expected)
         self.assertIsNone(cursor)
 
+    def test_page_of_no_rows_has_a_cursor_if_rows_follow(self) -> None:
+        self.check({
+            "latest().page(0)[1] is None": False,
+            "ids(latest().after(latest().page(0)[1])) == ids(latest())": True,
+            "ids(latest().after(latest().skip(2).page(0)[1]))": [5, 2, 6, 4],
+            "latest().skip(6).page(0), latest().limit(0).page(0)": (([], None), ([], None)),
+        })  # fmt: skip
+
     def test_index_on_a_list_selects_each_row_once_and_needs_an_element(self) -> None:
         self.check({
             "ids(by_label('ui'))": [1, 6, 4],

@@ -110,6 +110,16 @@ test('skip and limit apply to every way of reading', () =>
     ];
   }));
 
+test('page of no rows has a cursor if rows follow', () =>
+  check(({ tasks, ids }) => {
+    const after = (skipped: number) => tasks.latest().skip(skipped).page(0).cursor;
+    return [
+      [[0, 5, 6].map((skipped) => after(skipped) === undefined), [false, false, true]],
+      [ids(tasks.latest().after(after(0))), ids(tasks.latest())],
+      [ids(tasks.latest().after(after(2))), [5, 2, 6, 4]],
+    ];
+  }));
+
 test('loop that writes skips once and keeps its limit', async () => {
   const seen = await run(({ tasks }) =>
     Array.from(tasks.latest().skip(1).limit(3), (task) => {
