@@ -125,6 +125,7 @@ fn manifest() -> Manifest {
     let order = FunctionSignature {
         name: "place-order".into(),
         routing: Default::default(),
+        digits: Default::default(),
         params: vec![
             field("items", Type::List(Box::new(item.clone()))),
             field("payment", payment.clone()),
@@ -138,6 +139,7 @@ fn manifest() -> Manifest {
     let first = FunctionSignature {
         name: "first".into(),
         routing: Default::default(),
+        digits: Default::default(),
         params: vec![],
         result: Some(Type::Option(Box::new(Type::Tuple(vec![item, payment])))),
     };
@@ -148,6 +150,7 @@ fn manifest() -> Manifest {
         params: vec![],
         result: Some(own),
         routing: Default::default(),
+        digits: Default::default(),
     };
     // Names that WIT does not allow.
     let names = ["in_progress", "2xl", "A+", "A-", "", "\"it's\"  \\"];
@@ -157,6 +160,7 @@ fn manifest() -> Manifest {
         params: vec![],
         result: Some(Type::Variant(vec![("giftCard".into(), payload)])),
         routing: Default::default(),
+        digits: Default::default(),
     };
     let component = ComponentHash::of(b"a component");
     Manifest { component, bytes: 11, functions: vec![order, first, taken, unusual], tables: vec![] }

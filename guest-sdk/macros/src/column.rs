@@ -165,8 +165,11 @@ pub(crate) fn row(input: &DeriveInput) -> Result<TokenStream> {
     })
 }
 
-/// Reads `#[column(...)]`. Returns the field's type, and further entries for its JSON object.
-fn options(field: &syn::Field) -> Result<(TokenStream, String)> {
+/// A decimal's precision and scale.
+pub(crate) type Digits = (u8, u8);
+
+/// Reads `#[column(...)]`. Returns the field's digits, and further entries for its JSON object.
+pub(crate) fn read_options(field: &syn::Field) -> Result<(Option<Digits>, String)> {
     let mut entries = String::new();
     let mut precision = None;
     let mut scale = None;
@@ -188,10 +191,17 @@ fn options(field: &syn::Field) -> Result<(TokenStream, String)> {
             Ok(())
         })?;
     }
+    let digits = precision.or(scale).map(|_| (precision.unwrap_or(18), scale.unwrap_or(0)));
+    Ok((digits, entries))
+}
+
+/// Returns a field's type, and further entries for its JSON object.
+fn options(field: &syn::Field) -> Result<(TokenStream, String)> {
+    let (digits, entries) = read_options(field)?;
     let ty = &field.ty;
     let mut ty = quote!(<#ty as ::aspen_guest::table::Column>::TYPE);
-    if precision.or(scale).is_some() {
-        let digits = format!("[{},{}]", precision.unwrap_or(18), scale.unwrap_or(0));
+    if let Some((precision, scale)) = digits {
+        let digits = format!("[{precision},{scale}]");
         ty = quote!({
             let plain = #ty;
             let ty = ::aspen_guest::table::Json::WithDigits(#digits, &#ty);

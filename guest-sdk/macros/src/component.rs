@@ -12,6 +12,7 @@ use syn::{
     ReturnType, Token, Type, parse_quote,
 };
 
+use crate::column::Digits;
 use crate::shape::{Shape, Toward, convert_all, snake};
 use crate::types::{Types, escape, kebab, line, wit};
 
@@ -155,7 +156,49 @@ fn directives(function: &ItemFn, params: &[Param]) -> Result<String> {
             Ok(())
         })?;
     }
+    for Param { ident, shape, .. } in params {
+        declare_digits(&kebab(ident), shape, None, &mut lines);
+    }
     Ok(lines)
+}
+
+/// Adds a directive for each decimal in a parameter that has the digits of a `#[column]`.
+fn declare_digits(path: &str, shape: &Shape, digits: Option<Digits>, lines: &mut String) {
+    match shape {
+        Shape::Known("decimal") => {
+            if let Some((precision, scale)) = digits {
+                *lines += &format!("/// @digits {path} {precision} {scale}\n    ");
+            }
+        }
+        Shape::List(inner, _) | Shape::Option(inner) => declare_digits(path, inner, digits, lines),
+        Shape::Result(ok, err) => {
+            declare_digits(&format!("{path}.ok"), ok, digits, lines);
+            declare_digits(&format!("{path}.err"), err, digits, lines);
+        }
+        Shape::Tuple(parts) => {
+            for (position, part) in parts.iter().enumerate() {
+                declare_digits(&format!("{path}.{position}"), part, digits, lines);
+            }
+        }
+        Shape::Struct(body) => {
+            for ((member, shape), own) in body.fields.iter().zip(&body.digits) {
+                let path = match member {
+                    Member::Named(name) => format!("{path}.{}", kebab(name)),
+                    // A single field without a name stands for the whole type.
+                    Member::Unnamed(_) if body.fields.len() == 1 => path.into(),
+                    Member::Unnamed(position) => format!("{path}.{}", position.index),
+                };
+                declare_digits(&path, shape, own.or(digits), lines);
+            }
+        }
+        Shape::Enum(_, _, cases) => {
+            for case in cases {
+                let payload = Shape::Struct(case.clone());
+                declare_digits(&format!("{path}.{}", case.label), &payload, digits, lines);
+            }
+        }
+        Shape::Primitive(_) | Shape::Bytes | Shape::Known(_) => {}
+    }
 }
 
 /// Parses `"literal"`, `parameter` or `parameter.field`.

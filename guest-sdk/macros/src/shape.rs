@@ -42,6 +42,8 @@ pub(crate) struct Body {
     /// The name of the WIT record, if the fields have names.
     pub record: Option<String>,
     pub fields: Vec<(Member, Shape)>,
+    /// The precision and the scale that each field declares.
+    pub digits: Vec<Option<(u8, u8)>>,
 }
 
 /// The direction of a conversion.

@@ -13,7 +13,7 @@ use syn::{
     PathArguments, Result, Type,
 };
 
-use crate::column::case_name;
+use crate::column::{case_name, read_options};
 use crate::shape::{Body, Collection, Shape};
 
 const PRIMITIVES: &str = "bool char f32 f64 i8 i16 i32 i64 u8 u16 u32 u64 String";
@@ -150,8 +150,10 @@ impl<'a> Types<'a> {
         if let Some(name) = &record {
             self.define(ident, attributes, ("record", name), &lines)?;
         }
+        // The derive reports a malformed attribute.
+        let digits = fields.iter().map(|field| read_options(field).ok()?.0).collect();
         let fields = fields.members().zip(shapes).collect();
-        Ok(Body { ident: ident.clone(), label: kebab(ident), record, fields })
+        Ok(Body { ident: ident.clone(), label: kebab(ident), record, fields, digits })
     }
 
     fn variants(&mut self, item: &ItemEnum) -> Result<Shape> {

@@ -326,6 +326,7 @@ mod tests {
             params,
             result: None,
             routing: Default::default(),
+            digits: Default::default(),
         };
         let message = parse_args(&function, &[""; 0]).unwrap_err().to_string();
         assert_eq!(message, "wrong number of arguments (0 given) for f: func(amount: u8)");

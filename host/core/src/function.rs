@@ -4,6 +4,7 @@
 
 mod signature;
 mod case_name;
+mod digits;
 mod directives;
 mod compatibility;
 mod call;

@@ -173,7 +173,7 @@ pub const TIMERS_BYTES_MAX: usize = 2 << 30;
 pub const TIMER_NAME_BYTES_MAX: usize = 512;
 
 /// The latest due time of a timer, in Unix milliseconds: the end of the year 9999, which every
-/// client can represent. Later times are reduced to it.
+/// client can represent. A later time is refused.
 pub const TIMER_DUE_MS_MAX: u64 = 253_402_300_799_999;
 
 /// The size at which a page of timers ends, well below the limit of a response.

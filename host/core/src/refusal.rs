@@ -321,6 +321,14 @@ pub enum Refusal {
          bytes: revoke leases, use shorter keys or add shards"
     ))]
     TooManyLeasedKeys,
+    /// The timer's first run is too far in the future.
+    #[snafu(display(
+        "the timer is due at {due_ms}, after the year 9999; give its time in Unix milliseconds"
+    ))]
+    TimerTooLate { due_ms: u64 },
+    /// A decimal argument exceeds the precision or the scale that the function declares.
+    #[snafu(display("{reason}"))]
+    ExcessDigits { reason: String },
 }
 
 /// A resource that is divided among tenants.

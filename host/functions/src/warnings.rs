@@ -127,6 +127,7 @@ mod tests {
                 params,
                 result,
                 routing: Default::default(),
+                digits: Default::default(),
             };
             let with = Field { name: "a".into(), ty: ty.clone() };
             assert_eq!(wrong_in_javascript(&of(vec![with], None)).len(), param, "{ty}");

@@ -217,6 +217,22 @@ fn functions_escaped_cases_have_their_original_names() {
 }
 
 #[test]
+fn functions_cases_that_are_equal_once_unescaped_are_rejected() {
+    for ty in [r#"(enum "a" "utf8-x61")"#, r#"(variant (case "utf8-x61") (case "a"))"#] {
+        let component = wasm(&format!(
+            r#"(component
+                (type $t {ty})
+                (export $named "named" (type $t))
+                (core module $m (func (export "f") (param i32)))
+                (core instance $i (instantiate $m))
+                (func (export "run") (param "x" $named) (canon lift (core func $i "f"))))"#
+        ));
+        let error = check(&component).unwrap_err().to_string();
+        assert!(error.contains("two cases of a type have the same name"), "{error}");
+    }
+}
+
+#[test]
 fn functions_unknown_names_are_rejected() {
     let mut shard = Shard::new();
     let hash = shard.upload(&plain(r#"(func (export "run"))"#));

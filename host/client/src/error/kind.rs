@@ -98,6 +98,8 @@ impl ErrorKind {
             | ComponentTooLarge { .. }
             | IntervalOutOfRange { .. }
             | TimerWithReads
+            | TimerTooLate { .. }
+            | ExcessDigits { .. }
             | BadJob
             | BadTimerName
             | TimerTooLarge { .. }

@@ -178,6 +178,7 @@ mod tests {
             params: fields(params),
             result: Some(Type::Result(Some(Type::List(result.into()).into()), None)),
             routing: Default::default(),
+            digits: Default::default(),
         };
         let component = ComponentHash::of(b"");
         Manifest { component, bytes: 0, functions: vec![function], tables: vec![] }

@@ -1,4 +1,5 @@
-//! The syntax of routing declarations: `@tag NAME`, `@read-only` and `@cross-shard`.
+//! The syntax of routing declarations: `@tag NAME`, `@read-only` and `@cross-shard`. The
+//! directive `@digits` (`digits.rs`) is written in the same place.
 //!
 //! Directives are written in a function's WIT doc comment. The build copies them to the custom
 //! section [`ROUTING_SECTION`], as lines such as `confirm @tag booking.flight`. Guarantees that an
@@ -15,7 +16,7 @@ pub const ROUTING_SECTION: &str = "aspen:routing";
 pub fn is_directive(line: &str) -> bool {
     let word = line.split_whitespace().next().unwrap_or_default();
     let word = word.to_lowercase().replace(['-', '_', ':'], "");
-    matches!(&*word, "@tag" | "@readonly" | "@crossshard")
+    matches!(&*word, "@tag" | "@readonly" | "@crossshard" | "@digits")
 }
 
 impl FunctionSignature {
@@ -31,7 +32,14 @@ impl FunctionSignature {
                 "@cross-shard" => self.routing.cross_shard = true,
                 "@tag" if self.routing.tag.is_some() => return Err("it has more than one @tag"),
                 "@tag" => self.routing.tag = Some(self.tag(words.next().unwrap_or_default())?),
-                _ => return Err("a directive must be @tag NAME, @read-only or @cross-shard"),
+                "@digits" => {
+                    self.declare_digits(std::array::from_fn(|_| words.next().unwrap_or_default()))?;
+                }
+                _ => {
+                    return Err(
+                        "a directive must be @tag NAME, @read-only, @cross-shard or @digits",
+                    );
+                }
             }
         }
         Ok(())

@@ -4,6 +4,7 @@
 //! without the component. The text format is WIT. Out of scope: resources, futures and streams,
 //! which Aspen does not support.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,8 @@ pub struct FunctionSignature {
     pub result: Option<Type>,
     /// How the function must be called.
     pub routing: Routing,
+    /// The precision and the scale of the decimal arguments that declare them, by their path.
+    pub digits: BTreeMap<String, (u8, u8)>,
 }
 
 impl FunctionSignature {
@@ -258,6 +261,7 @@ mod tests {
         let signature = FunctionSignature {
             name: "transfer".into(),
             routing: Routing::default(),
+            digits: BTreeMap::new(),
             params: vec![
                 field("from", Type::String),
                 field("tags", Type::List(Box::new(Type::U8))),

@@ -154,7 +154,9 @@ impl Timer {
             FirstRun::At(time) => time.max(now),
             FirstRun::After(ms) => now.after(ms),
         };
-        let due = due.min(Timestamp::new(TIMER_DUE_MS_MAX));
+        if due.get() > TIMER_DUE_MS_MAX {
+            return Err(Refusal::TimerTooLate { due_ms: due.get() });
+        }
         call.scope.keys = None;
         let authority = Authority { function: call.function.clone(), is_direct: true, keys: None };
         let state = TimerState::Pending;

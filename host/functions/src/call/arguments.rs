@@ -26,6 +26,7 @@ pub(crate) fn arguments(function: &Function, input: &CallInput<'_>) -> Result<Ar
     let params = function.signature.params.iter().map(|param| &param.ty);
     let values = count_all(vals.iter(), params, &mut CaseIndexes::default());
     let values = values.ok_or(Refusal::BadArguments)?;
+    function.signature.check_digits(&vals)?;
     let routing = &function.signature.routing;
     if !routing.allows(input.key, &vals) {
         return Err(Refusal::Misrouted { routing: routing.clone().into() });

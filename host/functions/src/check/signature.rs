@@ -3,6 +3,8 @@
 //! Guarantees a bounded description. A small type definition can double in size at each nesting
 //! level, so depth, element count and name lengths are limited.
 
+use std::collections::BTreeSet;
+
 use aspen_core::function::{Field, FunctionSignature, Type, unescape_case};
 use aspen_core::limits::VAL_DEPTH_MAX;
 use wasmparser::PrimitiveValType;
@@ -27,7 +29,13 @@ pub(super) fn signature(
     let params = function.params.iter().map(|(name, ty)| reader.field(name, ty, 0));
     let params = params.collect::<Result<_, _>>()?;
     let result = function.result.as_ref().map(|ty| reader.value(ty, 0)).transpose()?;
-    Ok(FunctionSignature { name: name.to_string(), params, result, routing: Default::default() })
+    Ok(FunctionSignature {
+        name: name.to_string(),
+        params,
+        result,
+        routing: Default::default(),
+        digits: Default::default(),
+    })
 }
 
 struct Reader<'a> {
@@ -92,10 +100,14 @@ impl Reader<'_> {
                     let payload = case.ty.as_ref().map(|ty| self.value(ty, depth)).transpose()?;
                     Ok((self.case(name)?, payload))
                 });
-                Type::Variant(cases.collect::<Read<_>>()?)
+                let cases = cases.collect::<Read<Vec<_>>>()?;
+                check_distinct(cases.iter().map(|(name, _)| name))?;
+                Type::Variant(cases)
             }
             ComponentDefinedType::Enum(cases) => {
-                Type::Enum(cases.iter().map(|name| self.case(name)).collect::<Read<_>>()?)
+                let cases = cases.iter().map(|name| self.case(name)).collect::<Read<Vec<_>>>()?;
+                check_distinct(cases.iter())?;
+                Type::Enum(cases)
             }
             ComponentDefinedType::Flags(flags) => {
                 Type::Flags(flags.iter().map(|name| self.name(name)).collect::<Read<_>>()?)
@@ -117,6 +129,12 @@ impl Reader<'_> {
 }
 
 type Read<T> = Result<T, UnsupportedReason>;
+
+/// Validation has compared only the labels, and two labels can stand for one name.
+fn check_distinct<'a>(mut cases: impl Iterator<Item = &'a String>) -> Read<()> {
+    let mut seen = BTreeSet::new();
+    if cases.all(|name| seen.insert(name)) { Ok(()) } else { Err(unsupported::EQUAL_CASES) }
+}
 
 fn primitive(ty: PrimitiveValType) -> Read<Type> {
     Ok(match ty {

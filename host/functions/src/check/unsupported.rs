@@ -30,5 +30,7 @@ pub const PARTS: UnsupportedReason =
     "its types have more than 1000 elements: use fewer fields, or pass bytes";
 pub const NAMES: UnsupportedReason =
     "the names in its types exceed 64 KiB: use shorter names or fewer cases";
+pub const EQUAL_CASES: UnsupportedReason =
+    "two cases of a type have the same name once `utf8-x` is decoded: remove or rename one";
 pub const DEPTH: UnsupportedReason = "its types are nested too deeply";
 pub const OTHER: UnsupportedReason = "it uses an unsupported type";

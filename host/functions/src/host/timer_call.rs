@@ -79,6 +79,7 @@ impl<'a> Reader<'a> {
         }
         self.charge(VALUE_FUEL * omitted.len() as u64).ok_or_else(wrong_count)?;
         vals.resize(params.len(), Val::Option(None));
+        signature.check_digits(&vals).map_err(|refusal| refusal.to_string())?;
         if let Some(argument) = signature.tag_name() {
             let key = signature.routing.key(function, &vals);
             if key.is_none_or(|key| tag(key.as_bytes()) != tag(name.as_bytes())) {

@@ -278,6 +278,8 @@ impl Module {
         FunctionSignature {
             name: function.wit.clone(),
             routing: function.routing.clone(),
+            // Only nodes check them.
+            digits: Default::default(),
             params: self.fields(&function.params),
             result: function.result.as_ref().map(|shape| self.ty(shape)),
         }

@@ -139,7 +139,7 @@ fn through_table(place: &str) -> Option<u32> {
 
 fn write_timer(case: &str, name: &str) -> String {
     match case {
-        "set" => timer::repeat(name, u64::MAX, 1000, timer::call("disarm", (name,))),
+        "set" => timer::repeat(name, 1 << 47, 1000, timer::call("disarm", (name,))),
         "cancel" => timer::cancel(name),
         "ttl" => store::put_with_ttl(name, "", 1),
         "wrong-export" => timer::set(name, 0, timer::call("nothing", ())),

@@ -2,7 +2,7 @@
 
 #[aspen_guest::component]
 pub mod wire {
-    use aspen_guest::{Date, Decimal, Timestamp, Uuid, store};
+    use aspen_guest::{Column, Date, Decimal, Timestamp, Uuid, store};
 
     pub enum Color {
         Red,
@@ -90,6 +90,19 @@ pub mod wire {
     #[export(tag = "echo", read_only)]
     pub fn decimals(numbers: Vec<Decimal>) -> Vec<Decimal> {
         numbers
+    }
+
+    #[derive(Column)]
+    pub struct Fees {
+        #[column(precision = 4, scale = 2)]
+        pub fixed: Option<Decimal>,
+        pub note: Option<String>,
+    }
+
+    /// @digits amount 4 2
+    #[export(tag = "echo", read_only)]
+    pub fn gross(amount: Decimal, fees: Fees) -> Decimal {
+        amount + fees.fixed.unwrap_or_default()
     }
 
     #[export(tag = name)]

@@ -148,6 +148,20 @@ async fn literal_is_converted_exactly_or_refused() {
 }
 
 #[tokio::test]
+async fn decimal_with_more_digits_than_declared_is_an_invalid_argument() {
+    let site = Site::start().await;
+    let mut driver = site.connect().await;
+    assert_eq!(driver.values("CALL wire.gross(1.25, '{}')").await, "1.25");
+    for (arguments, reason) in [
+        ("1.255, '{}'", "argument amount: 1.255 has more than 2 decimal places"),
+        (r#"1, '{"fixed": 100}'"#, "argument fees.fixed: 100 is too large for decimal(4, 2)"),
+    ] {
+        assert_eq!(driver.values(&format!("CALL wire.gross({arguments})")).await, "22023");
+        assert!(driver.error(b'M').contains(reason), "{}", driver.error(b'M'));
+    }
+}
+
+#[tokio::test]
 async fn nested_types_make_a_round_trip_as_json() {
     let site = Site::start().await;
     site.client.functions().upload("echo", component("echo")).await.unwrap();

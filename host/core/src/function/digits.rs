@@ -1,0 +1,188 @@
+//! `@digits PATH PRECISION SCALE`: the digits that a decimal in a function's arguments may have.
+//!
+//! WIT's `decimal` has no precision or scale, so the SDKs declare those of a parameter with this
+//! directive. A path such as `order.lines.price` names a parameter, and then fields, cases and the
+//! positions in tuples. It passes through options and lists. Guarantees that checking takes time in
+//! proportion to the size of the arguments.
+
+use std::collections::BTreeMap;
+
+use rust_decimal::Decimal;
+
+use super::case_name::unescape_case;
+use super::signature::{FunctionSignature, Type};
+use crate::refusal::Refusal;
+use crate::val::Val;
+
+/// Maximum length of a path, which bounds the cost of looking one up.
+const PATH_BYTES_MAX: usize = 512;
+
+/// The digits of a `Decimal`.
+const PRECISION_MAX: u8 = 28;
+
+impl FunctionSignature {
+    /// Adds the operands of a `@digits` directive.
+    pub(super) fn declare_digits(&mut self, operands: [&str; 3]) -> Result<(), &'static str> {
+        let [path, precision, scale] = operands;
+        let (Ok(precision), Ok(scale)) = (precision.parse(), scale.parse()) else {
+            return Err("@digits needs a parameter, a precision and a scale");
+        };
+        if !(1..=PRECISION_MAX).contains(&precision) || scale > precision {
+            return Err("a decimal has 1 to 28 digits, including its decimal places");
+        }
+        if path.len() > PATH_BYTES_MAX {
+            return Err("the path of @digits is too long");
+        }
+
+        // WIT escapes keywords with `%`.
+        let labels = path.split('.').map(|label| label.trim_start_matches('%'));
+        let names = Vec::from_iter(labels.map(unescape_case));
+        let param = self.params.iter().find(|param| param.name == names[0]);
+        let mut ty = param.map(|param| &param.ty);
+        for name in &names[1..] {
+            ty = ty.and_then(|ty| member(ty, name));
+        }
+        if ty.map(innermost) != Some(&Type::Decimal) {
+            return Err("@digits must name a decimal in its parameters");
+        }
+        self.digits.insert(names.join("."), (precision, scale));
+        Ok(())
+    }
+
+    /// Checks arguments, which have the types of the parameters, against the declared digits.
+    ///
+    /// # Errors
+    /// `ExcessDigits` for the first decimal that would have to be rounded, or is too large.
+    pub fn check_digits(&self, args: &[Val]) -> Result<(), Refusal> {
+        if self.digits.is_empty() {
+            return Ok(());
+        }
+        let mut checker = Checker { digits: &self.digits, path: String::new() };
+        for (param, val) in self.params.iter().zip(args) {
+            checker.member(&param.name, val).map_err(|reason| Refusal::ExcessDigits { reason })?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the type inside any options and lists.
+fn innermost(ty: &Type) -> &Type {
+    match ty {
+        Type::Option(inner) | Type::List(inner) => innermost(inner),
+        other => other,
+    }
+}
+
+/// Returns the type that one name of a path selects.
+fn member<'a>(ty: &'a Type, name: &str) -> Option<&'a Type> {
+    match (innermost(ty), name) {
+        (Type::Record(fields), _) => Some(&fields.iter().find(|field| field.name == name)?.ty),
+        (Type::Variant(cases), _) => cases.iter().find(|(case, _)| case == name)?.1.as_ref(),
+        (Type::Tuple(parts), _) => parts.get(name.parse::<usize>().ok()?),
+        (Type::Result(payload, _), "ok") | (Type::Result(_, payload), "err") => payload.as_deref(),
+        _ => None,
+    }
+}
+
+struct Checker<'a> {
+    digits: &'a BTreeMap<String, (u8, u8)>,
+    /// The path of the current value.
+    path: String,
+}
+
+impl Checker<'_> {
+    fn member(&mut self, name: &str, val: &Val) -> Result<(), String> {
+        let length = self.path.len();
+        if length + name.len() > PATH_BYTES_MAX {
+            return Ok(());
+        }
+        if length > 0 {
+            self.path.push('.');
+        }
+        self.path.push_str(name);
+        self.value(val)?;
+        self.path.truncate(length);
+        Ok(())
+    }
+
+    fn value(&mut self, val: &Val) -> Result<(), String> {
+        match val {
+            Val::Decimal(number) => self.decimal(*number),
+            Val::Option(Some(inner)) => self.value(inner),
+            Val::List(items) => items.iter().try_for_each(|item| self.value(item)),
+            Val::Tuple(items) => {
+                let mut items = items.iter().enumerate();
+                items.try_for_each(|(position, item)| self.member(&position.to_string(), item))
+            }
+            Val::Record(fields) => fields.iter().try_for_each(|(name, val)| self.member(name, val)),
+            Val::Variant(case, Some(payload)) => self.member(case, payload),
+            Val::Result(Ok(Some(payload))) => self.member("ok", payload),
+            Val::Result(Err(Some(payload))) => self.member("err", payload),
+            _ => Ok(()),
+        }
+    }
+
+    fn decimal(&self, number: Decimal) -> Result<(), String> {
+        let path = &self.path;
+        let Some(&(precision, scale)) = self.digits.get(path) else { return Ok(()) };
+        if number.normalize().scale() > u32::from(scale) {
+            return Err(format!(
+                "argument {path}: {number} has more than {scale} decimal places; round it first"
+            ));
+        }
+        let whole = number.mantissa().unsigned_abs() / 10_u128.pow(number.scale());
+        if whole >= 10_u128.pow(precision.saturating_sub(scale).into()) {
+            return Err(format!(
+                "argument {path}: {number} is too large for decimal({precision}, {scale})"
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::function::signature::Field;
+
+    /// `f: func(x: list<variant { "A"(tuple<decimal, decimal>) }>)`
+    fn signature() -> FunctionSignature {
+        let pair = Type::Tuple(vec![Type::Decimal, Type::Decimal]);
+        let ty = Type::List(Type::Variant(vec![("A".into(), Some(pair))]).into());
+        FunctionSignature {
+            name: "f".into(),
+            params: vec![Field { name: "x".into(), ty }],
+            result: None,
+            routing: Default::default(),
+            digits: Default::default(),
+        }
+    }
+
+    #[test]
+    fn digits_apply_only_to_the_decimals_at_their_path() {
+        let mut signature = signature();
+        signature.declare_digits(["x.utf8-x41.1", "4", "2"]).unwrap();
+        for (number, is_valid) in
+            [("-99.99", true), ("1.2300", true), ("0.000", true), ("0.001", false), ("-100", false)]
+        {
+            let pair = ["123.456", number].map(|text| Val::Decimal(text.parse().unwrap()));
+            let case = Val::Variant("A".into(), Some(Val::Tuple(pair.into()).into()));
+            let checked = signature.check_digits(&[Val::List(vec![case])]);
+            assert_eq!(checked.is_ok(), is_valid, "{number}");
+        }
+    }
+
+    #[test]
+    fn digits_must_be_possible_and_name_a_decimal() {
+        for operands in [
+            ["x.A", "4", "2"],
+            ["y", "4", "2"],
+            ["x.A.2", "4", "2"],
+            ["x.A.0", "29", "2"],
+            ["x.A.0", "1", "2"],
+            ["x.A.0", "4", ""],
+        ] {
+            assert!(signature().declare_digits(operands).is_err(), "{operands:?}");
+        }
+    }
+}
