@@ -28,12 +28,23 @@ export function deriveWit(world, functions) {
   const exports = functions.map(({ key, name, params, result, comment }) => {
     const list = params.members.map((param) => definitions.field(param, name, key));
     const returned = definitions.reference(result, name, key);
-    const lines = comment.map((line) => `    /// ${line}\n`).join('');
+    const digits = params.members.flatMap((param) => digitsDirectives(param.name, param.type));
+    const lines = [...comment, ...digits].map((line) => `    /// ${line}\n`).join('');
     return `${lines}    export ${identifier(name, key)}: func(${list.join(', ')}) -> ${returned};\n`;
   });
   const name = identifier(world, 'the package');
   const body = [...definitions.texts.values(), ...exports].join('\n');
   return `package component:${name};\n\nworld ${name} {\n${body}}\n`;
+}
+
+/** Declares the digits of the decimals in a parameter, so that the host checks its arguments. */
+function digitsDirectives(path, { kind, members, digits }) {
+  if (digits) return [`@digits ${path} ${digits.join(' ')}`];
+  return members.flatMap(({ name, type }, position) => {
+    if (!type) return [];
+    if (['list', 'map', 'option'].includes(kind)) return digitsDirectives(path, type);
+    return digitsDirectives(`${path}.${kind === 'tuple' ? position : caseLabel(name)}`, type);
+  });
 }
 
 /** The named types of a world. A type without a name of its own is named after its first use. */

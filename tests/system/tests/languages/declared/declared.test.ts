@@ -43,6 +43,14 @@ test('update never falls back to a default', async () => {
   assert.deepEqual([note, units], [undefined, 5]);
 });
 
+test('argument with more digits than it declares is refused', async () => {
+  const price = (netAmount: string, type: string) =>
+    harness().call('price', { netAmount, taxes: { vat: { type } } });
+  assert.equal(await price('1.25', '0.5'), '1.25');
+  await assert.rejects(price('1.255', '0.5'), /argument net-amount: 1.255 has more than 2 decimal/);
+  await assert.rejects(price('1.25', '10'), /argument taxes.1.type: 10 is too large/);
+});
+
 test('thrown values have the declared error type', async () => {
   const untitled = harness().call('publish', { ...post, title: '' });
   await assert.rejects(untitled, new Aborted('a post needs a title'));

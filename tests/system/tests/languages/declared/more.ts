@@ -168,3 +168,10 @@ export const saveKeys = mutation({
   tag: '"t"',
   handler: ({ scores }) => store.put('{t}', Object.keys(scores).join()),
 });
+
+export const price = query({
+  args: { netAmount: t.decimal(4, 2), taxes: t.map(t.record({ type: t.decimal(2, 1) })) },
+  returns: t.decimal(),
+  tag: '"price"',
+  handler: ({ netAmount }) => netAmount,
+});
