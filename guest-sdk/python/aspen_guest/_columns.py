@@ -13,6 +13,7 @@ from dataclasses import MISSING, Field, fields, is_dataclass
 from datetime import date
 from enum import Enum, EnumType, Flag
 from functools import lru_cache, partial
+from inspect import get_annotations
 from keyword import iskeyword
 from operator import attrgetter
 from types import NoneType, UnionType
@@ -64,7 +65,7 @@ class RowType(Generic[T]):
         self._cls: type[T] = cls
         if not is_dataclass(cls):
             raise TypeError(f"{cls!r} is not a dataclass")
-        hints, declared = get_type_hints(cls, include_extras=True), fields(cls)
+        hints, declared = field_hints(cls), fields(cls)
         self.columns: list[_Column] = []
         for field in declared:
             try:
@@ -167,6 +168,38 @@ def case_name(case: Any) -> str:
     if isinstance(case.value, str):
         return case.value
     return kebab_case(case.name)
+
+
+def field_hints(hint: Any) -> dict[str, Any]:
+    """Returns the annotations of a dataclass, with the type arguments of it and of its bases."""
+    cls = get_origin(hint) or hint
+    hints = get_type_hints(cls, include_extras=True)
+    arguments = _type_arguments(hint)
+    for name in hints:
+        # A base may use the same type variable for another purpose.
+        owner = next(base for base in cls.__mro__ if name in get_annotations(base))
+        hints[name] = _substitute(hints[name], arguments.get(owner, {}))
+    return hints
+
+
+def _type_arguments(hint: Any) -> dict[type, dict[Any, Any]]:
+    """Returns the value of each type variable, for a dataclass and for each of its bases."""
+    cls = get_origin(hint) or hint
+    own = dict(zip(getattr(cls, "__parameters__", ()), get_args(hint)))
+    found = {cls: own}
+    for base in vars(cls).get("__orig_bases__", cls.__bases__):
+        if is_dataclass(get_origin(base) or base):
+            found = _type_arguments(_substitute(base, own)) | found
+    return found
+
+
+def _substitute(hint: Any, variables: dict[Any, Any]) -> Any:
+    """Replaces the type variables in an annotation."""
+    if isinstance(hint, TypeVar):
+        return variables.get(hint, hint)
+    if get_origin(hint) and (used := getattr(hint, "__parameters__", ())):
+        return hint[tuple(variables.get(it, it) for it in used)]
+    return hint
 
 
 def _records_in(value: Any) -> Iterator[Any]:

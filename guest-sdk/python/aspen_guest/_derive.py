@@ -77,7 +77,10 @@ class World:
         params = self._fields(names, list(function.params.values()), name, place)
         result = self._reference(function.result, f"{name}-result", place)
         error = self._reference(function.error, f"{name}-error", place)
-        comment = "".join(f"    /// {line}".rstrip() + "\n" for line in function.comment)
+        lines = list(function.comment)
+        for path, ty in zip(names, function.params.values()):
+            lines += _digits_directives(path, ty)
+        comment = "".join(f"    /// {line}".rstrip() + "\n" for line in lines)
         signature = f"func({', '.join(params)}) -> result<{result}, {error}>"
         return f"{comment}    export {_identifier(name, place)}: {signature};\n"
 
@@ -136,6 +139,19 @@ def declared_functions() -> list[Function]:
     """Imports the application, and returns the signatures of its functions."""
     importlib.import_module("app")
     return [declaration.function() for declaration in _declared.values()]
+
+
+def _digits_directives(path: str, ty: Type) -> list[str]:
+    """Declares the digits of the decimals in a parameter, so that the host checks its arguments."""
+    if ty.digits:
+        return [f"@digits {path} {ty.digits[0]} {ty.digits[1]}"]
+    if ty.kind in ("List", "Option"):
+        return _digits_directives(path, ty.parts[0])
+    names = map(str, range(len(ty.parts))) if ty.kind == "Tuple" else map(_case_label, ty.names)
+    lines = []
+    for name, part in zip(names, ty.parts):
+        lines += _digits_directives(f"{path}.{name}", part)
+    return lines
 
 
 def _class_name(wit_name: str) -> str:

@@ -6,12 +6,12 @@ A hint has the same meaning as in a table (`_columns`), so a function can return
 from dataclasses import InitVar, fields, is_dataclass, replace
 from enum import EnumType, Flag
 from types import NoneType, UnionType
-from typing import Annotated, Any, Final, Literal, TypeVar, Union
-from typing import get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, Union
+from typing import get_args, get_origin
 
 from componentize_py_types import Err, Ok
 
-from ._columns import Width, case_name, is_unit_case, kebab_case
+from ._columns import Digits, Width, case_name, field_hints, is_unit_case, kebab_case
 from ._scalars import class_of, kind_of
 from ._types import UNIT, Type
 
@@ -32,7 +32,12 @@ def type_of(hint: Any, outer: tuple[Any, ...] = ()) -> Type:
         widths = [it for it in args if isinstance(it, Width)]
         if widths:
             return Type(widths[-1].upper(), args[0])
-        return type_of(args[0], outer)
+        ty = type_of(args[0], outer)
+        if digits := [it for it in args if isinstance(it, Digits)]:
+            if ty.kind != "Decimal":
+                raise TypeError("`Digits` must annotate `Decimal` itself")
+            return replace(ty, digits=digits[-1])
+        return ty
     if kind := kind_of(hint):
         return Type(kind, class_of(kind))
     if origin is Union or origin is UnionType:
@@ -83,36 +88,26 @@ def _record(hint: Any, outer: tuple[Any, ...]) -> Type:
     if not fields(cls):
         raise TypeError(f"{cls.__name__} has no fields")
     try:
-        hints = get_type_hints(cls, include_extras=True)
+        hints = field_hints(hint)
     except NameError as error:
         raise TypeError(f"an annotation of {cls.__name__}: {error}") from None
     for name, annotation in hints.items():
         if isinstance(annotation, InitVar) and not hasattr(cls, name):
             raise TypeError(f"{cls.__name__}.{name}: an InitVar needs a default")
 
-    variables = dict(zip(getattr(cls, "__parameters__", ()), get_args(hint)))
     # `Page[Post]` is named `page-post`.
-    words = [cls, *(it for it in variables.values() if isinstance(it, type))]
+    words = [cls, *(it for it in get_args(hint) if isinstance(it, type))]
     ty = Type("Record", cls, name="-".join(kebab_case(it.__name__) for it in words))
     for field in fields(cls):
         try:
             if not field.init:
                 raise TypeError("a field cannot have init=False")
-            ty.parts.append(type_of(_substitute(hints[field.name], variables), (*outer, hint)))
+            ty.parts.append(type_of(hints[field.name], (*outer, hint)))
         except TypeError as error:
             raise TypeError(f"{cls.__name__}.{field.name}: {error}") from None
         ty.members.append(field.name)
         ty.names.append(kebab_case(field.name))
     return ty
-
-
-def _substitute(hint: Any, variables: dict[Any, Any]) -> Any:
-    """Replaces the type variables in the annotation of a generic class's field."""
-    if isinstance(hint, TypeVar):
-        return variables.get(hint, hint)
-    if get_origin(hint) and (used := getattr(hint, "__parameters__", ())):
-        return hint[tuple(variables.get(it, it) for it in used)]
-    return hint
 
 
 def _union(hints: tuple[Any, ...], outer: tuple[Any, ...]) -> Type:

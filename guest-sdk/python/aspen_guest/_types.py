@@ -42,6 +42,8 @@ class Type:
     """The name of each member in the function's signature."""
     name: str | None = None
     """The name that a derived type should have in WIT."""
+    digits: tuple[int, int] | None = None
+    """The precision and the scale of a decimal, if it declares them."""
 
     def items_of(self, value: Any) -> Iterable[Any]:
         """Returns the items of a list. `cls` reverses this."""

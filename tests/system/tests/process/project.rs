@@ -64,10 +64,14 @@ impl Project {
         Server::start(&["dev", path(&cluster), "--nodes", "1", "--shards", "1"])
     }
 
-    pub fn aspen(&self, args: &[&str]) -> Output {
+    pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(ASPEN);
-        command.env("ASPEN_CONNECT", "cluster").current_dir(&self.directory);
-        let output = command.args(args).output().unwrap();
+        command.env("ASPEN_CONNECT", "cluster").current_dir(&self.directory).args(args);
+        command
+    }
+
+    pub fn aspen(&self, args: &[&str]) -> Output {
+        let output = self.command(args).output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap().trim_end().to_string();
         let is_success = output.status.success();
         Output { is_success, text: text(output.stdout), errors: text(output.stderr) }

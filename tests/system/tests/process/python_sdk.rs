@@ -7,6 +7,8 @@
 use std::fs;
 use std::process::Command;
 
+use aspen_testbed::{Process, output};
+
 use crate::process::project::{Project, repository};
 use crate::process::server::require;
 
@@ -24,6 +26,27 @@ fn run_tests(project: &Project, modules: &[&str]) {
     for module in modules {
         assert!(printed.contains(&format!("(test_{module}.")), "{module} did not run: {printed}");
     }
+}
+
+/// Calls a function with `psql`, and passes more digits than its parameters declare.
+fn check_gateway(project: &Project) {
+    let mut gateway = project.command(&["gateway", "--listen", "127.0.0.1:0"]);
+    let gateway = Process::start(&mut gateway).unwrap();
+    let announced = gateway.output();
+    let port = announced.trim().rsplit(':').next().unwrap();
+    let ticket = fs::read_to_string(project.file("../cluster/ticket")).unwrap();
+    let total = |arguments: &str| {
+        let mut psql = Command::new("psql");
+        psql.env("PGPASSWORD", ticket.trim()).args(["-h", "127.0.0.1", "-p", port, "-U", "app"]);
+        let call = format!("CALL py.total({arguments})");
+        output(psql.args(["-v", "VERBOSITY=verbose", "-XAtc", &call]))
+    };
+
+    assert_eq!(total(r#"1.25, '[["tax", 0.5]]'"#).unwrap(), "1.75");
+    let error = total(r#"1.25, '[["tax", 0.505]]'"#).unwrap_err().to_string();
+    assert!(error.contains("22023") && error.contains("argument rest.1: 0.505"), "{error}");
+    let refused = project.aspen(&["query", "py", "total", "1.255"]).errors;
+    assert!(refused.contains("argument first: 1.255 has more than 2 decimal places"), "{refused}");
 }
 
 #[test]
@@ -64,6 +87,7 @@ fn process_python_sdk_derives_the_interface_from_decorators() {
     let latest = project.succeed(&["query", "py", "latest", "ada", "none"]);
     assert!(latest.contains(r#"summary: some("short"), likes: 0"#), "{latest}");
     project.check_reuse("py");
+    check_gateway(&project);
     let client = project.succeed(&["function", "client-gen", "app/app.wasm", "--lang", "python"]);
     assert!(client.contains("class Post") && client.contains("Adds a post"), "{client}");
     assert!(client.contains("author: str, limit: typing.Optional[int] = None"), "{client}");

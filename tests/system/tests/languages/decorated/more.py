@@ -5,11 +5,11 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum, Flag, auto
-from typing import Generic, Literal, TypeVar
+from typing import Annotated, Generic, Literal, TypeVar
 from uuid import UUID
 
 from aspen_guest import F32, S8, U8, U32, U64, Err, Table, mutation, query, store, timers
-from aspen_guest.tables import _migrate
+from aspen_guest.tables import Digits, _migrate
 from componentize_py_types import Ok
 
 T = TypeVar("T")
@@ -58,6 +58,34 @@ def page(shop: str, *, limit: U32 = 2, spoiled: U32 | None = None) -> Page[Line]
     if spoiled is not None:
         rows[spoiled].labels[1] = 7  # type: ignore[call-overload]
     return Page(rows, cursor)
+
+
+@dataclass
+class Labeled(Page[U8], Generic[T]):
+    """Its own `T` is not that of its base."""
+
+    label: T
+
+
+@dataclass
+class Titled(Labeled[str]):
+    pass
+
+
+Table(Titled, tag="label")
+
+
+@query
+def relabel(titled: Titled) -> Labeled[bool]:
+    return Labeled(titled.items, titled.cursor, bool(titled.label))
+
+
+Money = Annotated[Decimal, Digits(4, 2)]
+
+
+@query(tag='"total"')
+def total(first: Money, rest: dict[str, Money | None] | None) -> Decimal:
+    return first + sum(amount or 0 for amount in (rest or {}).values())
 
 
 class Rights(Flag):

@@ -55,6 +55,10 @@ class DecoratedTest(unittest.TestCase):
         self.assertEqual(len(page.items), 2)
         self.assertIsNotNone(page.cursor)
 
+    def test_dataclass_inherits_the_fields_of_a_generic_one(self) -> None:
+        labeled = self.shard.call(more.relabel, more.Titled([1, 255], None, "a"))
+        self.assertEqual(labeled, more.Labeled([1, 255], None, True))
+
     def test_change_keeps_the_fields_that_it_omits(self) -> None:
         id = self.shard.call(guide.publish, "ada", "Notes", "text")
         for change in (guide.Change(summary="short"), guide.Change(title="Sketch")):
