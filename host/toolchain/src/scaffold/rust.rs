@@ -64,6 +64,7 @@ const SDK: &[(&str, &[u8])] = files![
     "guest-sdk/tables/src/cbor/token.rs",
     "guest-sdk/tables/src/codec.rs",
     "guest-sdk/tables/src/component.rs",
+    "guest-sdk/tables/src/cursor.rs",
     "guest-sdk/tables/src/descriptor.rs",
     "guest-sdk/tables/src/error.rs",
     "guest-sdk/tables/src/evolve.rs",
