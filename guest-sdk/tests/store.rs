@@ -158,3 +158,10 @@ fn value_of_another_type_aborts_the_call() {
     let json: fn() = || drop(store::get_json::<Cart>("cart"));
     check(b"{}", json, &format!("{cart}: missing field `items`"));
 }
+
+#[test]
+#[should_panic = "after the year 9999"]
+fn timer_with_a_time_in_microseconds_is_refused() {
+    let call = || aspen_guest::timer::call("ring", ());
+    Harness::new().run(|| aspen_guest::timer::set("a", 1_900_000_000_000_000, call()));
+}

@@ -490,6 +490,7 @@ fn numbers_in_the_harness_match_the_code() {
     check(harness, "PAGE_BYTES", SCAN_PAGE_BYTES);
     check(harness, "LOG_LINES_MAX", LOG_LINES_MAX);
     check(harness, "LOG_LINE_BYTES_MAX", LOG_LINE_BYTES_MAX);
+    check(harness, "TIMER_DUE_MS_MAX", aspen_core::limits::TIMER_DUE_MS_MAX as usize);
     check("guest-sdk/src/range.rs", "PAGE_MAX", SCAN_ENTRIES_MAX);
 }
 

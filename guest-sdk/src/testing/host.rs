@@ -10,7 +10,8 @@ use aspen_tables::scans::Scans;
 use serde_json::json;
 
 use super::limits::{
-    GET_MANY_KEYS_MAX, KEY_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, VALUE_BYTES_MAX,
+    GET_MANY_KEYS_MAX, KEY_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, TIMER_DUE_MS_MAX,
+    VALUE_BYTES_MAX,
 };
 use super::wire::hex;
 use super::world::{World, timer_key, ttl_key};
@@ -142,6 +143,7 @@ pub(crate) fn set_timer(
     function: &str,
     args: &[u8],
 ) {
+    assert!(at_ms <= TIMER_DUE_MS_MAX, "the timer is due at {at_ms}, after the year 9999");
     let timer =
         json!({ "due_ms": at_ms, "every_ms": every_ms, "function": function, "record": hex(args) });
     write_timer(name, Some(timer.to_string().into()));

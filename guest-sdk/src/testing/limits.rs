@@ -12,3 +12,4 @@ pub(super) const PAGE_ENTRIES_MAX: usize = 1000;
 pub(super) const PAGE_BYTES: usize = 1 << 20;
 pub(super) const LOG_LINES_MAX: usize = 64;
 pub(super) const LOG_LINE_BYTES_MAX: usize = 256;
+pub(super) const TIMER_DUE_MS_MAX: u64 = 253_402_300_799_999;
