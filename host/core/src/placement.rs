@@ -24,4 +24,6 @@ pub use table_keys::{
     copy_on, copy_shard, copy_tag, descriptor_key, is_change_marker, is_descriptor_key,
     is_shared_key, is_table_key, table_name,
 };
-pub(crate) use table_keys::{copy_range, is_index_key, row_tag, rows_with_tag, shard_tag};
+pub(crate) use table_keys::{
+    copy_range, is_index_key, row_of_shadow, row_tag, rows_with_tag, shadow_of_row, shard_tag,
+};

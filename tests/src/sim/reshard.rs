@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, KeyRange, ScanOptions};
+use aspen_client::{Client, KeyRange, QuotaLimit, ScanOptions};
 use aspen_core::placement::{Reshard, ReshardPhase};
 use aspen_protocol::ClusterInfo;
 use futures::future::join_all;
@@ -52,6 +52,10 @@ pub async fn reshard_repeatedly(site: &Site<'_>, client: &Client) {
         }
         let has_stragglers = rand::random_bool(0.5);
         while running(cluster).is_some() && Instant::now() < *until {
+            if running(cluster).is_some_and(|job| waits_for_quota(&job)) {
+                // If this fails, the next round repeats it.
+                let _ = timeout(REQUEST_WAIT, raise_quota(client)).await;
+            }
             if has_stragglers {
                 delay_some_messages(cluster).await;
                 if let Some(step) = cluster.network.proposals.steps().choose(&mut rand::rng()) {
@@ -82,16 +86,37 @@ fn running(cluster: &SimCluster) -> Option<Reshard> {
     cluster.map().placement.reshard.clone().filter(Reshard::is_running)
 }
 
+/// Returns true if a job waits because a shard would exceed its share of a quota.
+pub fn waits_for_quota(job: &Reshard) -> bool {
+    job.phase == ReshardPhase::Copying
+        && job.problem.as_ref().is_some_and(|problem| problem.contains("`aspen auth quota`"))
+}
+
+/// Raises the quota of the workload `quotas` above anything that it can store.
+async fn raise_quota(client: &Client) -> Result<(), aspen_client::Error> {
+    let prefix = "quota/*".parse().expect("valid pattern");
+    let limit = QuotaLimit { keys: Some(1 << 20), bytes: Some(1 << 30) };
+    client.admin().set_quota(&prefix, Some(limit)).await
+}
+
 /// Waits until the last job has ended, and returns the number of shards.
 ///
 /// # Panics
 /// Panics if the job does not end, or has canceled itself although it was possible.
 pub async fn await_end(client: &Client) -> u16 {
     let is_over = |info: &ClusterInfo| !info.placement.reshard.iter().any(Reshard::is_running);
-    let info = until_settled("a reshard that has not ended", client, is_over).await;
+    let is_waiting = |info: &ClusterInfo| info.placement.reshard.iter().any(waits_for_quota);
+    let has_stopped = |info: &ClusterInfo| is_over(info) || is_waiting(info);
+    let mut info = until_settled("a reshard that has not ended", client, has_stopped).await;
+    if is_waiting(&info) {
+        retry_until_ok(|| raise_quota(client)).await;
+        info = until_settled("a reshard that has not ended", client, is_over).await;
+    }
     let canceled = info.placement.reshard.iter().filter(|job| job.phase == ReshardPhase::Canceled);
     for problem in canceled.filter_map(|job| job.problem.as_ref()) {
-        assert!(problem.contains("schema change"), "reshard: the job gave up: {problem}");
+        // The operator may have canceled a job that was waiting for a quota.
+        let is_expected = problem.contains("schema change") || problem.contains("auth quota");
+        assert!(is_expected, "reshard: the job gave up: {problem}");
     }
     info.shards
 }

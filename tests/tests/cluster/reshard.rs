@@ -261,6 +261,28 @@ async fn quotas_hold_and_only_an_administrator_reshards() {
 }
 
 #[tokio::test]
+async fn reshard_waits_while_a_shard_would_exceed_its_share_of_a_quota() {
+    let (cluster, client) = start(1).await;
+    let prefix = "log/*".parse().unwrap();
+    let limit = |keys| Some(QuotaLimit { keys: Some(keys), bytes: None });
+    client.admin().set_quota(&prefix, limit(10)).await.unwrap();
+    fill(&client, "log/{one}", 8).await;
+
+    // One shard would have 8 keys, and the other could add 5.
+    client.admin().reshard(2).await.unwrap();
+    until("the reshard waits", async || job(&client).await.problem.is_some()).await;
+    let problem = job(&client).await.problem.unwrap();
+    assert!(problem.contains("8 keys under log/*") && problem.contains("least 16 "), "{problem}");
+    client.put("log/{one}more", "1").await.unwrap();
+
+    client.admin().set_quota(&prefix, limit(18)).await.unwrap();
+    until("the reshard ends", async || job(&client).await.phase == ReshardPhase::Done).await;
+    let quota = client.admin().quotas().await.unwrap().remove(0);
+    assert_eq!((quota.used.keys, quota.fullest_percent), (9, 100));
+    cluster.stop().await;
+}
+
+#[tokio::test]
 async fn quota_limit_is_cluster_wide_so_all_quotas_fit_after_shrinking() {
     let cluster = Cluster::with_shards(1, 2, Timing::default()).await;
     let client = cluster.client().await;

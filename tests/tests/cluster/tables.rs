@@ -8,7 +8,7 @@ mod replicated;
 mod selections;
 mod snapshots;
 
-use aspen_client::tables::{ImportMode, ProblemKind, Query, Row, Schema};
+use aspen_client::tables::{Field, ImportMode, ProblemKind, Query, Row, Schema, Type};
 use aspen_client::{
     AccessChange, Client, ComponentHash, Error, ErrorKind, GuestFault, Item, KeyRange, QuotaLimit,
     ReadAt, ScanOptions, TransactionBuilder, Val, WatchFrom,
@@ -369,6 +369,75 @@ async fn quota_of_a_tag_covers_its_rows() {
     execute(&client, 1, Delete, key(1)).await.unwrap();
     insert(25).await.unwrap();
     assert_fails(insert(33).await, ErrorKind::ResourceExhausted, "{s1}/*");
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn migration_is_held_to_the_quota_of_a_tag() {
+    let (cluster, client) = start(&[], 16).await;
+    let set_bytes = async |bytes| {
+        let limit = Some(QuotaLimit { keys: None, bytes: Some(bytes) });
+        client.admin().set_quota(&"{s1}/*".parse().unwrap(), limit).await.unwrap();
+    };
+    let used = async || client.admin().quotas().await.unwrap()[0].used.bytes;
+    set_bytes(1 << 20).await;
+    let before = used().await;
+    set_bytes(before).await;
+
+    // The rows do not store the default of a new field until a migration rewrites them.
+    let note = Field { default: Some("none".into()), ..Field::new("note", Type::String) };
+    let mut with_note = schema(1, &[]);
+    with_note.fields.push(note.clone());
+    upload(&client, &with_note).await.unwrap();
+    let mut larger = schema(2, &[]);
+    larger.previous.as_mut().unwrap().fields.push(note.clone());
+    larger.fields.push(note);
+    let refused = upload(&client, &larger).await;
+    assert_fails(refused, ErrorKind::FailedPrecondition, "`aspen auth quota '{s1}/*'`");
+    assert_eq!((used().await, audit(&client).await.unwrap().len()), (before, 16));
+
+    // The quota needs space only for the growth, and not for a second copy.
+    set_bytes(before + before / 2).await;
+    upload(&client, &larger).await.unwrap();
+    assert!(used().await > before);
+    assert!(client.admin().verify().await.unwrap().iter().all(|shard| shard.is_equal()));
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn denial_names_the_part_of_the_table_and_the_missing_permission() {
+    let (cluster, admin) = start(&["by_code"], 8).await;
+    let own = ["read:@table/item/{s1}*", "write:@table/item/{s1}*"];
+    let client = tenant(&cluster, &admin, "one", &own).await.client;
+    let scan = async |query| client.tables().scan(ITEM, &query, ReadAt::Latest).await.map(drop);
+    scan(Query::rows(["s1".into()])).await.unwrap();
+
+    let other_tag = "read the rows of table item with the tag {s2}; this request requires the \
+                     permission read:@table/item/{s2}*";
+    let rows = vec![named(row(9, "red", None, 1))];
+    for (result, text) in [
+        (client.tables().get(ITEM, key(2), ReadAt::Latest).await.map(drop), other_tag),
+        (scan(Query::rows(["s2".into()])).await, other_tag),
+        (scan(Query::rows([])).await, "read table item across tags; "),
+        (scan(Query::index("by_code", [1.into()])).await, "read index by_code of table item "),
+        (client.tables().import(ITEM, rows, ImportMode::Insert).await.map(drop), "directly"),
+    ] {
+        assert_fails(result, ErrorKind::PermissionDenied, text);
+    }
+    cluster.stop().await;
+}
+
+/// Regression test: each attempt in apply doubled the pause before an instance was kept again.
+#[tokio::test]
+async fn calls_that_move_to_a_coordinator_do_not_suspend_instance_reuse() {
+    let (cluster, client) = start(&["by_code"], 0).await;
+    for id in 0..100 {
+        execute(&client, id, Insert, row(id, "red", Some(id), 1)).await.unwrap();
+    }
+    let statistics = client.functions().statistics().await.unwrap();
+    let new_instances: u64 = statistics.iter().map(|function| function.new_instances).sum();
+    // About 30 attempts end an instance before the client learns to skip apply.
+    assert!(new_instances < 50, "{new_instances}");
     cluster.stop().await;
 }
 

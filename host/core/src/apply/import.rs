@@ -5,6 +5,7 @@
 //! switch. Out of scope: the stages in which imports are accepted (`reshard.rs`).
 
 use crate::apply::context::Context;
+use crate::apply::writer::count_usage;
 use crate::bug::{Bug, is_injected};
 use crate::codec::encode;
 use crate::digest::DigestBuilder;
@@ -12,7 +13,9 @@ use crate::entry::{Import, Settings};
 use crate::ids::{LeaseId, Owner};
 use crate::key::{Key, is_internal};
 use crate::refusal::Refusal;
-use crate::state::{Header, Internal, LeaseImage, Resharding, Resident, State, put_derived};
+use crate::state::{
+    Header, Internal, LeaseImage, Resharding, Resident, State, Visibility, put_derived,
+};
 use crate::view::{HostError, Record};
 
 /// Stores records, or none of them.
@@ -32,7 +35,7 @@ pub fn records<S: State>(
         return Ok(Err(Refusal::ReshardOver));
     }
     if header.space_alarm.is_some() {
-        return Ok(Err(Refusal::DiskFull));
+        return Ok(Err(Refusal::DISK_FULL));
     }
     let has_lease = |record: &&Record| record.lease != LeaseId::NONE;
     let leased = records.iter().filter_map(|(_, record)| record.as_ref()).filter(has_lease);
@@ -105,7 +108,7 @@ pub fn replace_hidden<S: State>(
         Internal::derive(state, key, (old, new), revision)?;
     } else {
         if !is_injected(Bug::UncountedImports) {
-            state.resident_mut().quotas.record_hidden(key, old, new);
+            count_usage(state, key, (old, new), Visibility::Hidden)?;
         }
         let header = state.header();
         let keys = header.keys + u64::from(new.is_some()) - u64::from(old.is_some());
@@ -123,7 +126,7 @@ pub fn replace_hidden<S: State>(
 pub fn settings<S: State>(state: &mut S, settings: &Settings) -> Result<(), Refusal> {
     let Settings { leases, timers_paused, .. } = settings;
     if state.header().space_alarm.is_some() && !leases.is_empty() {
-        return Err(Refusal::DiskFull);
+        return Err(Refusal::DISK_FULL);
     }
     let resident = state.resident_mut();
     let new = leases.iter().filter(|image| !resident.leases.is_stored(image.lease)).count();

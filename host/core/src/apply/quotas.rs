@@ -15,8 +15,9 @@ use crate::apply::space;
 use crate::apply::timer_writes::{is_timer, may_record_run};
 use crate::bug::{Bug, is_injected};
 use crate::key::{Key, Value, is_internal};
+use crate::placement::row_of_shadow;
 use crate::refusal::{QuotaUnit, Refusal};
-use crate::state::{Amount, Quota, State};
+use crate::state::{Amount, Quota, Quotas, State, UsageChange};
 use crate::transaction::{Operation, Transact, WriteOp};
 use crate::two_phase::{Branch, PartVote};
 use crate::view::HostError;
@@ -58,7 +59,7 @@ pub fn check<'a, S: State>(
         return Ok(Some(refusal));
     }
     if space::refuses_writes(state, context, writes.clone())? {
-        return Ok(Some(Refusal::DiskFull));
+        return Ok(Some(Refusal::DISK_FULL));
     }
     if state.resident().quotas.is_empty() {
         return Ok(None);
@@ -89,7 +90,7 @@ impl<'s, 'a, S: State> GroupGrowth<'s, 'a, S> {
             let writes = writes_of(branch.of(part))
                 .filter(|write| !(is_timer(write) && may_record_run(part, write)));
             if space::refuses_writes(self.state, context, writes)? {
-                return Ok(Some(PartVote::Refused(Refusal::DiskFull)));
+                return Ok(Some(PartVote::Refused(Refusal::DISK_FULL)));
             }
         }
         if self.state.resident().quotas.is_empty() {
@@ -156,7 +157,7 @@ fn check_growth<S: State>(
         return Ok(refused);
     }
     let matters = |key: &Key| {
-        resident.quotas.over(key.as_bytes()).iter().any(|it| growth.contains_key(it.prefix.begin()))
+        covering(&resident.quotas, key).iter().any(|it| growth.contains_key(it.prefix.begin()))
     };
     let mut reserved = Growth::new();
     for (_, prepared) in resident.locks.all_prepared() {
@@ -189,24 +190,37 @@ fn growth<'s, 'a, S: State>(
     let quotas = &state.resident().quotas;
     let mut added = Growth::new();
     let mut removed = Growth::new();
+    // A row's usage depends on its shadow, so each write must see those before it.
+    let mut applied = Written::new();
     for (key, value) in last_values(writes) {
-        let over = quotas.over(key.as_bytes());
-        if over.is_empty() || is_internal(key.as_bytes()) {
+        if is_internal(key.as_bytes()) || covering(quotas, key).is_empty() {
             continue;
         }
-        let of_each = |value| {
-            let amount = Amount::of(key.as_bytes(), value);
-            over.iter().map(move |quota| (quota.prefix.begin(), amount))
+        let read = |key: &Key| -> Result<Option<Value>, HostError> {
+            match applied.get(key).or_else(|| earlier.get(key)) {
+                Some(value) => Ok(value.cloned()),
+                None => Ok(state.get(key)?.map(|record| record.value)),
+            }
         };
-        let before = match earlier.get(key) {
-            Some(value) => value.cloned(),
-            None => state.get(key)?.map(|record| record.value),
-        };
-        merge(&mut removed, of_each(before.as_ref()), Amount::plus);
-        merge(&mut added, of_each(value), Amount::plus);
+        let old = read(key)?;
+        for change in quotas.changes(key, (old.as_ref(), value), &read)? {
+            let UsageChange { quota, before, after, .. } = change;
+            merge(&mut removed, [(quota.prefix.begin(), before)], Amount::plus);
+            merge(&mut added, [(quota.prefix.begin(), after)], Amount::plus);
+        }
+        applied.insert(key, value);
     }
     merge(&mut added, removed, Amount::minus);
     Ok(added)
+}
+
+/// Returns the quotas whose usage can depend on a key.
+fn covering<'s>(quotas: &'s Quotas, key: &Key) -> Vec<&'s Quota> {
+    let mut found = quotas.over(key.as_bytes());
+    if let Some(row) = row_of_shadow(key.as_bytes()) {
+        found.extend(quotas.over(row.as_bytes()));
+    }
+    found
 }
 
 fn last_values<'a>(writes: impl Iterator<Item = &'a WriteOp>) -> Written<'a> {

@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 
 use crate::apply::context::Context;
 use crate::apply::effect::Effect;
+use crate::apply::writer::count_usage;
 use crate::digest::DigestBuilder;
 use crate::entry::{Outcome, RestoredPart};
 use crate::ids::LeaseId;
 use crate::key::is_internal;
 use crate::refusal::Refusal;
-use crate::state::{Internal, Resident, State, TimerQueue};
+use crate::state::{Internal, Resident, State, TimerQueue, Visibility};
 use crate::view::HostError;
 
 /// Applies a backup part, skipping anything that the shard already has.
@@ -46,7 +47,7 @@ pub fn restore<S: State>(
             continue;
         }
         header.keys += 1;
-        state.resident_mut().quotas.record(key, None, Some(&record.value));
+        count_usage(state, key, (None, Some(&record.value)), Visibility::Owned)?;
         if record.lease != LeaseId::NONE {
             state.resident_mut().leases.attach(record.lease, key);
         }

@@ -13,7 +13,7 @@ use crate::change::{Cause, ChangeSet, Changes, Image};
 use crate::digest::DigestBuilder;
 use crate::ids::{LeaseId, Owner, Revision, ShardId, Timestamp, Version};
 use crate::key::{Key, Value, is_internal};
-use crate::state::{Header, Internal, LeaseImage, State};
+use crate::state::{Header, Internal, LeaseImage, Replacement, State, Visibility};
 use crate::transaction::{Expiry, Operation, OperationResult, WriteOp};
 use crate::view::{HostError, Record};
 
@@ -124,12 +124,12 @@ impl<'a, S: State> Writer<'a, S> {
         }
         Ok(match (write, self.state.get_for_write(key)?) {
             (WriteOp::Set { value, expiry, .. }, before) => {
-                self.set(key, value.clone(), before, *expiry, ValueChange::Replaced)
+                self.set(key, value.clone(), before, *expiry, ValueChange::Replaced)?
             }
             (WriteOp::Expire { expiry, .. }, Some(before)) => {
-                self.set(key, before.value.clone(), Some(before), *expiry, ValueChange::Kept)
+                self.set(key, before.value.clone(), Some(before), *expiry, ValueChange::Kept)?
             }
-            (WriteOp::Delete { .. }, Some(before)) => self.remove(key, &before),
+            (WriteOp::Delete { .. }, Some(before)) => self.remove(key, &before)?,
             (WriteOp::Expire { .. } | WriteOp::Delete { .. }, None) => Version::ABSENT,
         })
     }
@@ -175,7 +175,7 @@ impl<'a, S: State> Writer<'a, S> {
         before: Option<Record>,
         expiry: Expiry,
         change: ValueChange,
-    ) -> Version {
+    ) -> Result<Version, HostError> {
         let held = before.as_ref().map_or(LeaseId::NONE, |record| record.lease);
         let lease = self.attach(key, held, expiry);
         let record = Record::written(before.as_ref(), value, self.revision, lease);
@@ -185,7 +185,7 @@ impl<'a, S: State> Writer<'a, S> {
         self.digest.number(version.get()).number(lease.get());
         let value_before = before.as_ref().map(|before| &before.value);
         self.count_growth(key, value_before, Some(&record.value));
-        self.state.resident_mut().quotas.record(key, value_before, Some(&record.value));
+        count_usage(self.state, key, (value_before, Some(&record.value)), Visibility::Owned)?;
         if before.is_none() {
             self.header.keys += 1;
         }
@@ -199,10 +199,10 @@ impl<'a, S: State> Writer<'a, S> {
 
         self.state.set(key, record);
         self.changed = true;
-        version
+        Ok(version)
     }
 
-    fn remove(&mut self, key: &Key, before: &Record) -> Version {
+    fn remove(&mut self, key: &Key, before: &Record) -> Result<Version, HostError> {
         self.digest.number(tag::DELETE).bytes(key.as_bytes());
         self.count_growth(key, Some(&before.value), None);
         if let Some(changes) = &mut self.changes {
@@ -211,11 +211,10 @@ impl<'a, S: State> Writer<'a, S> {
         self.state.remove(key);
         self.state.add_tombstone(key, self.revision);
         self.header.keys -= 1;
-        let resident = self.state.resident_mut();
-        resident.quotas.record(key, Some(&before.value), None);
-        resident.leases.detach(before.lease, key);
+        count_usage(self.state, key, (Some(&before.value), None), Visibility::Owned)?;
+        self.state.resident_mut().leases.detach(before.lease, key);
         self.changed = true;
-        before.version
+        Ok(before.version)
     }
 
     /// Counts a write toward the allowances of the space alarm, if it is raised.
@@ -278,7 +277,7 @@ impl<'a, S: State> Writer<'a, S> {
         let keys = self.state.resident_mut().leases.end(lease);
         for key in &keys {
             let before = self.state.get(key)?.expect("every key attached to a lease exists");
-            self.remove(key, &before);
+            self.remove(key, &before)?;
         }
         Ok(keys.len() as u64)
     }
@@ -308,6 +307,23 @@ enum Holder {
     Key,
     /// A client. The shard, if given, is encoded in the lease ID.
     Client(Option<ShardId>),
+}
+
+/// Updates the usage of quotas for a write.
+pub(crate) fn count_usage<S: State>(
+    state: &mut S,
+    key: &Key,
+    values: Replacement<'_>,
+    visibility: Visibility,
+) -> Result<(), HostError> {
+    if state.resident().quotas.is_empty() {
+        return Ok(());
+    }
+    let updated = state.resident().quotas.after_write(state, key, values, visibility)?;
+    for quota in updated {
+        state.resident_mut().quotas.set(quota);
+    }
+    Ok(())
 }
 
 /// Executes one operation on `shard`.

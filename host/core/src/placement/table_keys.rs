@@ -18,6 +18,7 @@ const DESCRIPTOR: &str = "/schema/{";
 const COPY: &[u8] = b"/copy/{";
 const COPY_TAG_BYTES: usize = 4;
 const ROWS: &[u8] = b"/row/";
+const SHADOWS: &[u8] = b"/new/";
 
 /// For each shard, the smallest decimal tag that maps to it in the largest cluster. With jump
 /// consistent hashing, the tag maps to that shard in every cluster that has it.
@@ -122,6 +123,19 @@ pub fn is_change_marker(key: &[u8]) -> bool {
 /// Returns true for an entry of an index, or for a cell of a count or sum.
 pub(crate) fn is_index_key(key: &[u8]) -> bool {
     split_table_key(key).is_some_and(|(_, rest)| rest.starts_with(b"/index/"))
+}
+
+/// Returns the key of a row's shadow, which is the copy that a schema change makes of it. Returns
+/// `None` unless `key` is a row.
+pub(crate) fn shadow_of_row(key: &[u8]) -> Option<Key> {
+    let (table, rest) = split_table_key(key)?;
+    Key::new([table, SHADOWS, rest.strip_prefix(ROWS)?].concat()).ok()
+}
+
+/// The inverse of [`shadow_of_row`].
+pub(crate) fn row_of_shadow(key: &[u8]) -> Option<Key> {
+    let (table, rest) = split_table_key(key)?;
+    Key::new([table, ROWS, rest.strip_prefix(SHADOWS)?].concat()).ok()
 }
 
 /// Returns the tag of a table's row, with its braces.

@@ -14,6 +14,10 @@
 //! it is enforced without interruption.
 //!
 //! A quota on a whole tag, `{TAG}*` or `{TAG}/*`, also covers the rows with that tag in all tables.
+//!
+//! A migration copies each row to a shadow, and can no longer be refused when it moves the shadows
+//! into place. A quota that covers a row but not its shadow therefore counts the larger of the two.
+//!
 //! Out of scope: rejecting writes (`apply/quotas.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +29,10 @@ use serde::{Deserialize, Serialize};
 use crate::ids::ShardId;
 use crate::key::{Key, KeyRange, Pattern, Value};
 use crate::limits::{QUOTA_COUNT_BYTES_MAX, QUOTA_COUNT_KEYS_MAX};
-use crate::placement::{ShardRouter, TABLE_PREFIX, row_tag, rows_with_tag};
+use crate::placement::{
+    ShardRouter, TABLE_PREFIX, row_of_shadow, row_tag, rows_with_tag, shadow_of_row,
+};
+use crate::refusal::QuotaUnit;
 use crate::state::reshard::Ownership;
 use crate::view::{Components, HostError, Record, View};
 
@@ -67,12 +74,37 @@ pub struct NextUsage {
     cursor: Option<Bytes>,
 }
 
-/// A view whose scans include hidden records.
+/// The effect of one write on the usage of one quota.
+pub(crate) struct UsageChange<'a> {
+    pub quota: &'a Quota,
+    /// The key that the usage is counted for: the written key, or the row of a written shadow.
+    key: Key,
+    pub before: Amount,
+    pub after: Amount,
+}
+
+/// A write to a key: its old and its new value.
+pub(crate) type Replacement<'a> = (Option<&'a Value>, Option<&'a Value>);
+
+/// Whether a shard owns a key, or stores it only for a reshard.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Visibility {
+    Owned,
+    Hidden,
+}
+
+/// A view that includes hidden records.
 struct Stored<'a>(&'a dyn View);
 
 impl View for Stored<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, HostError> {
-        self.0.get(key)
+        let mut found = None;
+        let range = KeyRange::all().up_to(key, true).up_to(key, false);
+        self.0.scan_stored(&range, false, &mut |_, record| {
+            found = Some(record);
+            false
+        })?;
+        Ok(found)
     }
 
     fn scan(
@@ -111,6 +143,11 @@ impl Amount {
     pub fn of(key: &[u8], value: Option<&Value>) -> Amount {
         let bytes = |value: &Value| (key.len() + value.as_bytes().len()) as u64;
         Amount { keys: value.is_some().into(), bytes: value.map_or(0, bytes) }
+    }
+
+    /// Returns the usage of a row, which is at least what it will be once its shadow replaces it.
+    fn of_row(key: &[u8], row: Option<&Value>, shadow: Option<&Value>) -> Amount {
+        Amount::of(key, row).at_least(Amount::of(key, row.and(shadow)))
     }
 
     /// Returns the sum.
@@ -158,6 +195,30 @@ impl Quota {
         QuotaLimit { keys: self.limit.keys.map(share), bytes: self.limit.bytes.map(share) }
     }
 
+    /// Returns the unit, the usage and the share if a reshard would leave this shard with more than
+    /// its share of a limit. The other shards could still fill theirs, and so exceed the limit.
+    pub fn next_excess(&self) -> Option<(QuotaUnit, u64, u64)> {
+        let NextUsage { keys: Ownership { router, shard }, used, .. } = *self.next.as_ref()?;
+        if !router.has(shard) || router.range_shard(&self.prefix.prefix_range()).is_some() {
+            return None;
+        }
+        let share = self.share(router, shard);
+        let units = [
+            (QuotaUnit::Keys, used.keys, self.limit.keys, share.keys),
+            (QuotaUnit::Bytes, used.bytes, self.limit.bytes, share.bytes),
+        ];
+        for (unit, used, limit, share) in units {
+            // Under a limit of 0, no shard has anything to fill.
+            if let Some(share) = share
+                && used > share
+                && limit != Some(0)
+            {
+                return Some((unit, used, share));
+            }
+        }
+        None
+    }
+
     /// Counts the next batch of keys and returns the updated quota.
     pub(crate) fn count_next(&self, view: &dyn View) -> Result<Quota, HostError> {
         let Some(start) = self.cursor.clone() else { return Ok(self.clone()) };
@@ -187,16 +248,34 @@ impl Quota {
         let mut found = Amount::default();
         let mut cursor = None;
         let mut visited = 0;
+        let mut rows = vec![];
         self.scan(view, start, &mut |key, value| {
             visited += 1;
             if visited <= QUOTA_COUNT_KEYS_MAX && found.bytes < QUOTA_COUNT_BYTES_MAX {
-                found = found.plus(Amount::of(key, value.filter(|_| is_counted(key))));
+                let amount = Amount::of(key, value.filter(|_| is_counted(key)));
+                found = found.plus(amount);
+                if amount.keys > 0
+                    && let Some(shadow) = shadow_of_row(key).filter(|shadow| !self.has(shadow))
+                {
+                    rows.push((shadow, amount));
+                }
             } else {
                 cursor = Some(Bytes::copy_from_slice(key));
             }
             cursor.is_none()
         })?;
+
+        // Add the bytes by which the shadows exceed their rows; see `Amount::of_row`.
+        for (shadow, row) in rows {
+            let value = view.get(&shadow)?.map(|record| record.value);
+            found = found.plus(Amount::of(shadow.as_bytes(), value.as_ref()).minus(row));
+        }
         Ok((found, cursor))
+    }
+
+    /// Returns true if the quota's prefix contains a key.
+    fn has(&self, key: &Key) -> bool {
+        key.as_bytes().starts_with(self.prefix.begin())
     }
 
     /// Visits the keys from `start` that the quota covers, in order, until `visit` returns false.
@@ -308,28 +387,55 @@ impl Quotas {
         }
     }
 
-    /// Updates quota usage for a write, given the key's old and new values.
-    pub(crate) fn record(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
-        self.add(key.as_bytes(), before, after, true);
-    }
-
-    /// Like [`Self::record`], for a key that the shard does not own yet.
-    pub(crate) fn record_hidden(
-        &mut self,
+    /// Returns how a write changes the usage of quotas. `read` returns the value of another key.
+    pub(crate) fn changes(
+        &self,
         key: &Key,
-        before: Option<&Value>,
-        after: Option<&Value>,
-    ) {
-        self.add(key.as_bytes(), before, after, false);
+        (before, after): Replacement<'_>,
+        read: &dyn Fn(&Key) -> Result<Option<Value>, HostError>,
+    ) -> Result<Vec<UsageChange<'_>>, HostError> {
+        let mut changes = vec![];
+        let bytes = key.as_bytes();
+        for quota in self.over(bytes) {
+            let shadow = match shadow_of_row(bytes) {
+                Some(shadow) if !quota.has(&shadow) => read(&shadow)?,
+                _ => None,
+            };
+            let before = Amount::of_row(bytes, before, shadow.as_ref());
+            let after = Amount::of_row(bytes, after, shadow.as_ref());
+            changes.push(UsageChange { quota, key: key.clone(), before, after });
+        }
+
+        let Some(row_key) = row_of_shadow(bytes) else { return Ok(changes) };
+        for quota in self.over(row_key.as_bytes()).into_iter().filter(|quota| !quota.has(key)) {
+            let row = read(&row_key)?;
+            let before = Amount::of_row(row_key.as_bytes(), row.as_ref(), before);
+            let after = Amount::of_row(row_key.as_bytes(), row.as_ref(), after);
+            changes.push(UsageChange { quota, key: row_key.clone(), before, after });
+        }
+        Ok(changes)
     }
 
-    fn add(&mut self, key: &[u8], before: Option<&Value>, after: Option<&Value>, is_owned: bool) {
-        let before = Amount::of(key, before);
-        let after = Amount::of(key, after);
-        if before == after {
-            return;
-        }
-        for mut quota in self.over(key).into_iter().cloned().collect::<Vec<_>>() {
+    /// Returns the quotas whose usage a write changes, with their new usage.
+    pub(crate) fn after_write(
+        &self,
+        view: &dyn View,
+        key: &Key,
+        values: Replacement<'_>,
+        visibility: Visibility,
+    ) -> Result<Vec<Quota>, HostError> {
+        let is_owned = visibility == Visibility::Owned;
+        let stored = Stored(view);
+        let view: &dyn View = if is_owned { view } else { &stored };
+        let changes = self.changes(key, values, &|key| Ok(view.get(key)?.map(|it| it.value)))?;
+
+        let mut updated = vec![];
+        for UsageChange { quota, key, before, after } in changes {
+            if before == after {
+                continue;
+            }
+            let key = key.as_bytes();
+            let mut quota = quota.clone();
             if is_owned && quota.has_counted(key) {
                 quota.used = quota.used.plus(after).minus(before);
             }
@@ -339,8 +445,9 @@ impl Quotas {
             {
                 next.used = next.used.plus(after).minus(before);
             }
-            self.set(quota);
+            updated.push(quota);
         }
+        Ok(updated)
     }
 
     /// Starts counting the keys that the shard will own after a reshard.
@@ -384,11 +491,12 @@ impl Quotas {
     ) -> Result<Option<&Quota>, HostError> {
         for quota in self.iter() {
             let mut found = Amount::default();
-            quota.scan(view, Bytes::new(), &mut |key, value| {
-                let is_counted = quota.has_counted(key);
-                found = found.plus(Amount::of(key, value.filter(|_| is_counted)));
-                is_counted && continues()
-            })?;
+            let mut cursor = Some(Bytes::new());
+            while let Some(start) = cursor.filter(|start| quota.has_counted(start) && continues()) {
+                let (page, next) = quota.count_page(view, start, &|key| quota.has_counted(key))?;
+                found = found.plus(page);
+                cursor = next;
+            }
             if found != quota.used && continues() {
                 return Ok(Some(quota));
             }

@@ -126,6 +126,28 @@ fn quota_reserves_space_for_a_prepared_transaction() {
 }
 
 #[test]
+fn row_counts_as_its_shadow_if_that_is_larger() {
+    const ROW: &str = "@table/t/row/{a}1";
+    const SHADOW: &str = "@table/t/new/{a}1";
+    let size = |value: u64| (1, ROW.len() as u64 + value);
+    for prefix in ["{a}", "@table/t/row/"] {
+        let shard = &mut Shard::new();
+        assert!(fits(shard, &[set(ROW, "1"), set(SHADOW, "123")]));
+        limit(shard, &format!("{prefix}*"), 1, size(4).1);
+        assert_eq!(used(shard, prefix), size(3));
+        assert!(fits(shard, &[set(SHADOW, "1234")]) && !fits(shard, &[set(SHADOW, "12345")]));
+        assert!(fits(shard, &[delete(ROW)]));
+        assert_eq!(used(shard, prefix), (0, 0));
+        assert!(fits(shard, &[set(ROW, "12")]));
+
+        // The last step of a migration adds nothing, so no quota can refuse it.
+        limit(shard, &format!("{prefix}*"), 0, 0);
+        assert!(fits(shard, &[set(ROW, "1234"), delete(SHADOW)]));
+        assert_eq!(used(shard, prefix), size(4));
+    }
+}
+
+#[test]
 fn quotas_of_the_catalog_are_bounded() {
     let others = (1..QUOTAS_MAX).map(|number| quota(&format!("{number}*"), 2));
     let others = others.map(|quota| CatalogItem::Quota(quota.prefix, quota.limit));

@@ -15,7 +15,7 @@ use aspen_core::entry::{Command, Outcome};
 use aspen_core::function::{CallScope, Manifest};
 use aspen_core::ids::{ComponentHash, ShardId};
 use aspen_core::key::{Key, KeyRange, Value, escape};
-use aspen_core::placement::descriptor_key;
+use aspen_core::placement::{descriptor_key, is_table_key};
 use aspen_core::refusal::{Refusal, Resource};
 use aspen_core::state::{Catalog, Job, JobFailure, JobPhase, JobStep, JobTask, Payer};
 use aspen_net::Backoff;
@@ -640,10 +640,14 @@ fn tasks(keys: &[Vec<u8>]) -> Vec<Task> {
 
 /// Makes an exceeded quota fail the job. Waiting would keep the table's own writes over the quota.
 fn over_quota(error: Error) -> Error {
-    if !matches!(error.refusal(), Some(Refusal::OverQuota { .. })) {
-        return error;
-    }
+    let Some(Refusal::OverQuota { prefix, .. }) = error.refusal() else { return error };
+    let needed = if is_table_key(prefix.begin()) {
+        "a second copy of the rows and the new indexes"
+    } else {
+        "the rows in their new size"
+    };
     rejection(format!(
-        "{error}; a schema change needs space for a second copy of the rows and the new indexes"
+        "{error}; a schema change needs space for {needed}: raise the quota with `aspen auth \
+         quota '{prefix}'`, and deploy again (nothing has changed)"
     ))
 }

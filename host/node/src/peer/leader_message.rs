@@ -116,6 +116,8 @@ pub enum ReshardRequest {
     Vote { attempt: u32, catalog: CatalogVersion },
     /// Send the lease counter to the shards that join the layout. Sent to shard 0.
     SendLeaseCounter,
+    /// Check that the shard's keys in the next layout fit its share of each quota.
+    CheckQuotas,
 }
 
 /// The result of a [`ReshardRequest`].
@@ -180,7 +182,11 @@ pub enum SnapshotReply {
         is_settled: bool,
     },
     Passed(u64),
-    Read(Fetched),
+    Read {
+        fetched: Fetched,
+        /// The size of the changes that the leader has read in order to undo them.
+        change_bytes: u64,
+    },
 }
 
 /// A step in opening a view, sent to a shard's leader.

@@ -140,6 +140,8 @@ impl Driver<'_> {
         };
         try_join_all(self.change.shards().map(count)).await?;
         self.copy().await?;
+        let check = |shard| self.ask(shard, ReshardRequest::CheckQuotas);
+        try_join_all(self.change.to.all().map(check)).await?;
         history.pauses += 1;
         let started = Instant::now();
         let limit = self.node.timing().allow(pause_max, 4 * OPERATION_ROUND_TRIPS);

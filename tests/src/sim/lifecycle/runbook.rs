@@ -20,6 +20,7 @@ use super::restore::resume_consumers;
 use crate::lifecycle::StateKind;
 use crate::sim::invariants::catalog::await_same_catalog;
 use crate::sim::invariants::replicas::stored_alike;
+use crate::sim::reshard::waits_for_quota;
 
 /// How long the runbooks may take, and then the applications. This allows for a replica that is
 /// reopened after a minute.
@@ -97,6 +98,10 @@ impl Operator {
             return Some(format!("{:?} are still in the system group", self.machines.lost));
         }
         if let Some(job) = map.placement.reshard.as_ref().filter(|job| job.is_running()) {
+            if waits_for_quota(job) {
+                let canceled = self.machines.during(client.admin().cancel_reshard()).await;
+                return Some(format!("{job}: {canceled:?}"));
+            }
             return Some(job.to_string());
         }
         if !map.placement.is_settled() {
