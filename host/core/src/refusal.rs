@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use snafu::Snafu;
 
 use crate::access::share_of;
-use crate::ids::{Fuel, LayoutId, LeaseId, Revision, ShardId, TxnId};
+use crate::ids::{Fuel, LayoutId, LeaseId, NodeId, Revision, ShardId, TxnId};
 use crate::key::{Key, Pattern};
 use crate::limits::{
     ALIASES_MAX, CATALOG_BYTES_MAX, COMPONENTS_MAX, IDEMPOTENCY_BYTES_MAX, JOBS_RUNNING_MAX,
@@ -273,10 +273,15 @@ pub enum Refusal {
     Preempted,
     /// The write would add data while one of the shard's nodes is low on disk space.
     #[snafu(display(
-        "a node's disk is nearly full, so writes that add data are refused: add disk space, or \
-         reduce the retention and delete data (see `aspen status`)"
+        "the disk is nearly full on {}, so writes that add data are refused: add disk space \
+         there, or reduce the retention and delete data (see `aspen status`)",
+        node_names(nodes)
     ))]
-    DiskFull,
+    DiskFull {
+        /// The nodes that are low on disk space, if known. Apply does not know them; the node that
+        /// responds adds them.
+        nodes: Vec<NodeId>,
+    },
     /// The shard is paused for the switch to another shard count. The command had no effect.
     #[snafu(display("the shard is paused while the shard count changes: try again"))]
     Sealed,
@@ -379,6 +384,9 @@ pub enum QuotaUnit {
 }
 
 impl Refusal {
+    /// [`Self::DiskFull`], before the nodes are known.
+    pub const DISK_FULL: Self = Self::DiskFull { nodes: Vec::new() };
+
     /// True if the outcome is not recorded, so the same request may be retried.
     pub fn is_transient(&self) -> bool {
         let of_session = matches!(self, Self::SessionUnknown | Self::SequenceExpired);
@@ -387,6 +395,13 @@ impl Refusal {
             || matches!(self, Self::ComponentChanged | Self::Preempted | Self::WrongPath { .. })
             || matches!(self, Self::Sealed | Self::CatalogStale)
     }
+}
+
+fn node_names(nodes: &[NodeId]) -> String {
+    if nodes.is_empty() {
+        return "a node".into();
+    }
+    Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", ")
 }
 
 /// Formats a quota's limit, with the shard's share if that differs.

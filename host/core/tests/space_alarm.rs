@@ -15,7 +15,7 @@ use crate::catalog_changes::commit;
 use crate::shard::{Shard, call, delete, key, set, value_of};
 
 const ALLOWANCE: u32 = 4096;
-const REFUSED: Outcome = Outcome::Refused(Refusal::DiskFull);
+const REFUSED: Outcome = Outcome::Refused(Refusal::DISK_FULL);
 
 fn raise(shard: &mut Shard) {
     assert_eq!(shard.entry(None, Command::SpaceAlarm(Some(ALLOWANCE))), Outcome::Ticked);
@@ -29,7 +29,7 @@ fn clear(shard: &mut Shard) {
 fn commits(shard: &mut Shard, writes: &[WriteOp]) -> bool {
     match shard.transact(vec![], writes.to_vec()) {
         Outcome::Committed { .. } => true,
-        Outcome::Refused(Refusal::DiskFull) => false,
+        Outcome::Refused(Refusal::DiskFull { .. }) => false,
         other => panic!("{other:?}"),
     }
 }

@@ -31,6 +31,6 @@ pub use round_trips::{measure_round_trips, replicate_round_trip};
 pub use routing::{
     failure_of, local_leader, local_replica, send_routed, send_to_leader, synced_leader,
 };
-pub use space_alarm::{check_log_space, monitor_space, shed_large_write};
+pub use space_alarm::{check_log_space, monitor_space, name_full_disks, shed_large_write};
 pub use tasks::ShardJobs;
 pub use verification::{check_digests, digests, start_verification, verification};

@@ -139,7 +139,9 @@ impl Worker<'_> {
             Ok(_) => Status::Ok,
             Err(error) if error.kind() == OutcomeUnknown => Status::Unknown,
             Err(error) if matches!(error.kind(), Conflict | Unavailable) => Status::Failed,
-            Err(error) if matches!(error.refusal(), Some(Refusal::DiskFull)) => Status::Failed,
+            Err(error) if matches!(error.refusal(), Some(Refusal::DiskFull { .. })) => {
+                Status::Failed
+            }
             Err(error) if error.fault() == Some(&GuestFault::SchemaChanging) => Status::Failed,
             // A snapshot scan cannot continue after its leader has changed.
             Err(error) if matches!(error.reply(), Some(aspen_client::ErrorReply::ViewLost)) => {

@@ -143,7 +143,7 @@ async fn check_alarm(client: &Client, numbers: Range<u32>) {
         for bytes in [8, 4096] {
             let error = client.put(&key, vec![1u8; bytes]).await.err();
             let error = error.unwrap_or_else(|| panic!("space: {key} is written to a full disk"));
-            assert!(matches!(error.refusal(), Some(Refusal::DiskFull)), "space: {error}");
+            assert!(matches!(error.refusal(), Some(Refusal::DiskFull { .. })), "space: {error}");
         }
         assert!(client.get(&key).await.expect("space: reads work").is_none(), "{key} remains");
         sleep(POLL_INTERVAL).await;

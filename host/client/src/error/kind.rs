@@ -123,7 +123,7 @@ impl ErrorKind {
             | TooManyTimers
             | TooManyPrepared
             | OverQuota { .. }
-            | DiskFull
+            | DiskFull { .. }
             | TooManyQuotas
             | CatalogFull
             | TooManyJobs

@@ -126,7 +126,7 @@ fn plan<S: State>(
         }
         CatalogChange::RegisterTable { table, descriptor } => {
             if state.header().space_alarm.is_some() {
-                return Err(Refusal::DiskFull.into());
+                return Err(Refusal::DISK_FULL.into());
             }
             edit.set(CatalogItem::Table(table.clone(), descriptor.clone()), context.owner);
         }
@@ -221,7 +221,7 @@ fn new_component<S: State>(
     };
 
     if state.header().space_alarm.is_some() {
-        return Err(Refusal::DiskFull.into());
+        return Err(Refusal::DISK_FULL.into());
     }
     // Shards install versions in order. While they copy and compile this component, they could not
     // install the version that ends a job's pause of writes.
@@ -246,7 +246,7 @@ fn admit<S: State>(
         return Err(Refusal::ComponentUnknown.into());
     }
     if alias.is_none() && state.header().space_alarm.is_some() {
-        return Err(Refusal::DiskFull.into());
+        return Err(Refusal::DISK_FULL.into());
     }
     let bytes = match new_component {
         Some(bytes) => bytes.len(),

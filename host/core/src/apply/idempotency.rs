@@ -195,7 +195,7 @@ fn live(view: &impl View, context: &Context, key: &Key) -> Result<Option<Interna
 /// advance, so the last one may exceed the limit.
 fn check_capacity(view: &impl State, owner: Owner) -> Result<Option<Refusal>, HostError> {
     if view.header().space_alarm.is_some() {
-        return Ok(Some(Refusal::DiskFull));
+        return Ok(Some(Refusal::DISK_FULL));
     }
     let bytes = |of| Internal::usage(view, Kind::Idempotency, of).map(|used| used.bytes as usize);
     let fits = is_within_share(owner, bytes(Some(owner))?, bytes(None)?, IDEMPOTENCY_BYTES_MAX);

@@ -51,7 +51,7 @@ pub fn set<S: State>(
         return Ok(refusal.into());
     }
     if space::refuses_writes(state, context, writes.iter())? {
-        return Ok(Refusal::DiskFull.into());
+        return Ok(Refusal::DISK_FULL.into());
     }
     commit(state, context, writes, Outcome::TimerSet { due: timer.due }.into())
 }

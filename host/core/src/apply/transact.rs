@@ -66,7 +66,7 @@ pub fn run<S: State>(
         return Ok(refusal.into());
     }
     if space::refuses_grants(state, context, transact, operations) {
-        return Ok(Refusal::DiskFull.into());
+        return Ok(Refusal::DISK_FULL.into());
     }
     if let Some(refusal) = check_results(state, operations)? {
         return Ok(refusal.into());

@@ -40,7 +40,7 @@ pub fn part<S: State>(
     // reduce the retention or drop a table.
     let is_required = uploader == Uploader::Leader && context.router.has(context.shard);
     if state.header().space_alarm.is_some() && !is_required {
-        return Ok(Outcome::Refused(Refusal::DiskFull));
+        return Ok(Outcome::Refused(Refusal::DISK_FULL));
     }
 
     let upload = (context.caller, *component);

@@ -265,7 +265,7 @@ impl LastRun {
             self.ended,
             Ok(CallEndKind::Faulted(GuestFault::SchemaChanging | GuestFault::Table))
                 | Err(OverQuota { .. } | OverShare { .. } | TooManyLeases | TooManyTimers)
-                | Err(DiskFull | Refusal::ChangeRate { .. })
+                | Err(DiskFull { .. } | Refusal::ChangeRate { .. })
         )
     }
 

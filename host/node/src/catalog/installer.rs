@@ -203,7 +203,7 @@ pub async fn store_component<Read: Future<Output = Result<ComponentPart, ErrorRe
     // A new shard would refuse the part, but only after each attempt has added it to its log.
     let header = replica.reader.header();
     if header.space_alarm.is_some() && !header.router.has(replica.id) {
-        return Err(unavailable(Refusal::DiskFull));
+        return Err(unavailable(Refusal::DISK_FULL));
     }
 
     let mut offset = 0;

@@ -428,10 +428,12 @@ fn check_space(node: &LocalNode, bytes: u64) -> Result<(), Refusal> {
         let shards = node.router().all().filter(|shard| map.placement.hosts(*member, *shard));
         let needed = COMPONENT_COPIES * bytes * shards.count() as u64;
         match node.space.reported(*member) {
-            Some(SpaceReport::Low { .. }) => return Err(Refusal::DiskFull),
+            Some(SpaceReport::Low { .. }) => {
+                return Err(Refusal::DiskFull { nodes: vec![*member] });
+            }
             Some(SpaceReport::Sufficient { available }) if available < needed => {
                 tracing::warn!(needed, available, "{member} lacks the disk space for a component");
-                return Err(Refusal::DiskFull);
+                return Err(Refusal::DiskFull { nodes: vec![*member] });
             }
             _ => {}
         }

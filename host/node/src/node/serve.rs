@@ -44,7 +44,7 @@ use crate::monitoring::{
 use crate::node::dispatch::{Features, dispatch};
 use crate::placement::with_current_addresses;
 use crate::reads::{await_switch, check_layout, check_shard, is_switching, outlives_layout};
-use crate::replication::{LocalNode, check_log_space};
+use crate::replication::{LocalNode, check_log_space, name_full_disks};
 
 /// A batch that is being served.
 struct Batch<'a> {
@@ -409,6 +409,7 @@ impl<'a> Batch<'a> {
             self.record(slot, &result, took);
 
             let mut response = result.unwrap_or_else(Response::Error);
+            name_full_disks(&node.space, &mut response);
             slot.redactor.response(&mut response);
             let response = with_current_addresses(node.membership(), response);
             let start = encoded.len();

@@ -14,12 +14,13 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use aspen_core::codec::encode;
 use aspen_core::entry::{Command, Outcome};
 use aspen_core::ids::{Caller, NodeId};
 use aspen_core::key::{Value, is_consumer_key};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Operation, Transact, WriteOp};
-use aspen_protocol::{ErrorReply, Request, SpaceStatus};
+use aspen_protocol::{ErrorReply, Request, Response, SpaceStatus};
 use aspen_store::DiskSpace;
 use openraft::async_runtime::WatchReceiver;
 
@@ -27,6 +28,7 @@ use crate::peer::{LogSpace, SpaceReport};
 use crate::replica::Replica;
 use crate::replication::local_node::LocalNode;
 use crate::replication::periodic::PeriodicWork;
+use crate::replication::space::NodeSpace;
 
 /// How often a node measures its free disk space. At 100 MB/s, it notices a shortage 10 MB late.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -133,9 +135,27 @@ pub fn shed_large_write(replica: &Replica, command: Command) -> Command {
         _ => false,
     };
     if is_large && current_allowance(replica).is_some() {
-        Command::Conclude(Box::new(Outcome::Refused(Refusal::DiskFull)))
+        Command::Conclude(Box::new(Outcome::Refused(Refusal::DISK_FULL)))
     } else {
         command
+    }
+}
+
+/// Names the nodes that are low on disk space in the alarm's refusals. Those of other shards are
+/// included, because a participant may have refused a cross-shard commit.
+pub fn name_full_disks(space: &NodeSpace, response: &mut Response) {
+    match response {
+        Response::Outcome(outcome) if Outcome::refusal_of(outcome) == Some(Refusal::DISK_FULL) => {
+            *outcome = encode(&Outcome::Refused(Refusal::DiskFull { nodes: space.alarmed() }));
+        }
+        Response::Timers(page) => {
+            for run in page.timers.iter_mut().filter_map(|timer| timer.last.as_mut()) {
+                if let Err(Refusal::DiskFull { nodes }) = &mut run.ended {
+                    *nodes = space.alarmed();
+                }
+            }
+        }
+        _ => {}
     }
 }
 
@@ -197,6 +217,20 @@ mod tests {
     use aspen_core::key::Key;
 
     use super::*;
+
+    #[test]
+    fn refusal_names_the_nodes_whose_disks_are_full() {
+        let space = NodeSpace::default();
+        let low = SpaceReport::Low { allowance: 1, log: LogSpace::Available };
+        space.report(NodeId::new(1), SpaceReport::Sufficient { available: 1 });
+        space.report(NodeId::new(2), low);
+        space.report(NodeId::new(3), low);
+        let mut response = Response::Outcome(encode(&Outcome::Refused(Refusal::DISK_FULL)));
+        name_full_disks(&space, &mut response);
+        let Response::Outcome(outcome) = response else { panic!("{response:?}") };
+        let message = Outcome::refusal_of(&outcome).unwrap().to_string();
+        assert!(message.starts_with("the disk is nearly full on n2, n3, "), "{message}");
+    }
 
     #[test]
     fn deletes_wait_only_for_a_compaction_that_is_running() {

@@ -35,7 +35,7 @@ pub async fn propose(
     let reply = propose_on(node, (shard, layout), command, RESHARD_STEP_WAIT).await;
     let outcome = reply.and_then(|(outcome, _)| decode(&outcome).ok());
     match outcome.ok_or_else(|| unresponsive(shard))? {
-        Outcome::Refused(Refusal::DiskFull) => Err(low_on_space(node, shard)),
+        Outcome::Refused(Refusal::DiskFull { .. }) => Err(low_on_space(node, shard)),
         Outcome::Refused(Refusal::JobRunning { id }) => Err(ReshardError::Impossible(format!(
             "schema change {id} is running: wait for it, and reshard again; if a tenant started \
              it, a larger budget makes it finish sooner"

@@ -78,7 +78,7 @@ pub async fn flood(client: &Client, variant: u8) -> Result<(), Error> {
 
 async fn is_alarmed(client: &Client) -> bool {
     let put = client.put(format!("{FLOOD}{}", rand::random::<u64>()), "").await;
-    put.is_err_and(|error| error.refusal() == Some(&Refusal::DiskFull))
+    put.is_err_and(|error| matches!(error.refusal(), Some(Refusal::DiskFull { .. })))
 }
 
 async fn grow(client: &Client, growth: Growth) -> Result<(), Error> {

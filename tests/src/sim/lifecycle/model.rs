@@ -147,7 +147,7 @@ impl Model {
                 Err(error) if error.kind() == ErrorKind::OutcomeUnknown => {}
                 Err(error) => {
                     let is_delete = writes.remove(at).value.is_none();
-                    let is_full = error.refusal() == Some(&Refusal::DiskFull);
+                    let is_full = matches!(error.refusal(), Some(Refusal::DiskFull { .. }));
                     assert!(!(is_delete && is_full), "space: deleting {name} is refused: {error}");
                 }
             }

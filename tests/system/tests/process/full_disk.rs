@@ -32,6 +32,7 @@ fn process_space_alarm_clears_after_deleting_data() {
     ok(&dir, &["put", "kept", "1"]);
     let mut stored = 0;
     let mut last_stored = Instant::now();
+    let mut refusal = String::new();
     while last_stored.elapsed() < SETTLED {
         let (code, _, errors) = run(&dir, &["put", &format!("old/{stored}"), &value]);
         if code == 0 {
@@ -39,8 +40,10 @@ fn process_space_alarm_clears_after_deleting_data() {
             last_stored = Instant::now();
         } else {
             assert!(code == 10 && errors.contains("disk is nearly full"), "{errors}");
+            refusal = errors;
         }
     }
+    assert!(refusal.contains("full on n1, ") && refusal.contains("add disk space"), "{refusal}");
     assert!(stored > 100, "the alarm was raised after only {stored} puts");
     assert!(status_says(&dir, "writes that add data are refused"));
     assert!(dir.join("ballast").exists(), "the disk was never completely full");

@@ -11,7 +11,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use aspen_client::{ErrorKind, Refusal};
+use aspen_client::ErrorKind;
 use aspen_node::ShardedRaftNode;
 use aspen_store::is_disk_full;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -111,7 +111,7 @@ pub async fn unless_disk_fails<T>(
         return Err(failure);
     }
     // The space alarm's remedies apply only to a running cluster.
-    if failure.message.contains(&Refusal::DiskFull.to_string()) {
+    if failure.message.contains("so writes that add data are refused") {
         return Err(out_of_space("the disk is nearly full"));
     }
     Err(failure)
