@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use aspen_core::access::{Permission, table_tag};
+use aspen_core::access::{Permission, describe_table_keys, table_tag};
 use aspen_core::ids::{LayoutId, Name, NodeId, Revision, ShardId, Timestamp};
 use aspen_core::key::{Key, escape};
 use aspen_core::placement::{TABLE_PREFIX, table_name};
@@ -135,15 +135,29 @@ impl fmt::Display for ErrorReply {
                 f,
                 "the change log is disabled; enable it with `aspen cluster retention --time 1h`"
             ),
-            Self::Denied { needs: needs @ (Permission::Read(keys) | Permission::Write(keys)) }
+            Self::Denied { needs: Permission::Read(keys) }
                 if let Some(table) = table_name(keys.begin()) =>
             {
-                let verb = if matches!(needs, Permission::Read(_)) { "read" } else { "write" };
+                let part = describe_table_keys(table, keys);
                 let tag = table_tag(keys).map(escape).unwrap_or_default().replace('*', r"\x2a");
                 write!(
                     f,
-                    "access denied: cannot {verb} table {table}; this request requires the \
-                     permission {verb}:{TABLE_PREFIX}{table}/{tag}*"
+                    "access denied: cannot read {part}; this request requires the permission \
+                     read:{TABLE_PREFIX}{table}/{tag}*"
+                )?;
+                if keys.begin().ends_with(b"/schema/") {
+                    write!(f, ", or the same on one tag")?;
+                }
+                Ok(())
+            }
+            Self::Denied { needs: Permission::Write(keys) }
+                if let Some(table) = table_name(keys.begin()) =>
+            {
+                write!(
+                    f,
+                    "access denied: cannot write table {table} directly or change its schema, \
+                     which can affect all tags; this request requires the permission \
+                     write:{TABLE_PREFIX}{table}/* (`write` on a tag applies only to functions)"
                 )
             }
             Self::Denied { needs } => {

@@ -513,8 +513,8 @@ async fn cluster_denial_names_the_table() {
     let (cluster, admin) = start(1, 2).await;
     let eve = tenant(&cluster, &admin, "eve", &["read:eve"]).await.client;
     let denied = eve.tables().describe("order").await.unwrap_err().to_string();
-    let remedy =
-        "cannot read table order; this request requires the permission read:@table/order/*";
+    let remedy = "cannot read the schema of table order; this request requires the permission \
+         read:@table/order/*, or the same on one tag";
     assert!(denied.ends_with(remedy), "{denied}");
     cluster.stop().await;
 }

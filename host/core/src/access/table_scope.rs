@@ -19,7 +19,7 @@
 //! orders the rows of all tags, so only a pattern with all rows covers its ranges: `@table/memo/*`
 //! or `@table/memo/row/*`. The key layout is that of `aspen_tables::layout`.
 
-use crate::key::{Pattern, split_table_key};
+use crate::key::{Pattern, escape, split_table_key};
 
 /// The parts of a table in which the tag follows the name of the part.
 const TAGGED_PARTS: [&[u8]; 4] = [b"row/", b"new/", b"log/", b"sequence/"];
@@ -69,6 +69,23 @@ pub fn table_tag(keys: &Pattern) -> Option<&[u8]> {
     let tag = without_order(from_tag(&rest[1..])?)?;
     let end = tag.iter().position(|byte| *byte == b'}')?;
     Some(&tag[..=end])
+}
+
+/// Describes which part of `table` these keys are, for an error.
+pub fn describe_table_keys(table: &str, keys: &Pattern) -> String {
+    if let Some(tag) = table_tag(keys) {
+        return format!("the rows of table {table} with the tag {}", escape(tag));
+    }
+    let rest = split_table_key(keys.begin()).map_or(&[][..], |(_, rest)| &rest[1..]);
+    if rest.starts_with(b"schema/") {
+        return format!("the schema of table {table}");
+    }
+    let rest = rest.strip_prefix(b"copy/").and_then(after_slash).unwrap_or(rest);
+    let index = rest.strip_prefix(b"index/");
+    match index.and_then(|index| index.get(..index.iter().position(|byte| *byte == b'/')?)) {
+        Some(name) => format!("index {} of table {table} across tags", escape(name)),
+        None => format!("table {table} across tags"),
+    }
 }
 
 /// A pattern that names a table and some of its tags.
