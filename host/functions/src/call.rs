@@ -80,6 +80,10 @@ pub(crate) fn run(
             Ok(result)
         }
         Err(error) if matches!(error.downcast_ref(), Some(CallStop::WrongPath)) => {
+            // Clients soon send such calls straight to a coordinator, where reuse pays off.
+            if let Some(kept) = call.kept.take() {
+                kept.resetter.drop_without_backoff();
+            }
             call.finish(CallEnd::Refused(Refusal::WrongPath { fuel: Fuel::default() }), None)
         }
         Err(error) => {
@@ -253,6 +257,7 @@ impl Call<'_> {
             is_started: self.is_started,
             is_refused_memory: data.growth.is_refused,
             has_logged_cause: GuestFault::Unreachable.cause(&data.log).is_some(),
+            abort: GuestFault::of_abort(&data.log),
         }
     }
 

@@ -64,6 +64,8 @@ pub(crate) struct Resetter {
     memory: Option<TrackedMemory>,
     memory_bytes: usize,
     calls: u32,
+    /// True if the end of this instance says nothing about whether reuse pays off.
+    is_excused: bool,
 }
 
 impl Reusable {
@@ -102,6 +104,7 @@ impl Reusable {
             memory: None,
             memory_bytes: store.data().growth.memory_bytes,
             calls: 0,
+            is_excused: false,
         };
         if resetter.memory_bytes == 0 {
             return Ok(Some(resetter));
@@ -114,6 +117,11 @@ impl Reusable {
 }
 
 impl Resetter {
+    /// Drops the resetter without delaying the reuse of later instances.
+    pub(crate) fn drop_without_backoff(mut self) {
+        self.is_excused = true;
+    }
+
     /// Resets the instance after a call that did not fault. Returns false if the instance must be
     /// dropped instead.
     ///
@@ -135,6 +143,9 @@ impl Resetter {
 
 impl Drop for Resetter {
     fn drop(&mut self) {
+        if self.is_excused {
+            return;
+        }
         let Reusable { skips, backoff, .. } = &*self.shared;
         let doubled = (2 * backoff.load(Relaxed)).clamp(1, REUSE_BACKOFF_MAX);
         let next = if self.calls < REUSE_CALLS_MIN { doubled } else { 0 };

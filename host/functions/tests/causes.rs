@@ -33,6 +33,33 @@ fn functions_fault_distinguishes_a_panic_from_excessive_call_depth() {
 }
 
 #[test]
+fn uncaught_exception_is_not_a_panic() {
+    let abort = |line: &str| {
+        let length = line.len();
+        let text = format!(
+            r#"(component
+                (import "aspen:function/context@0.1.0" (instance $context
+                    (export "log" (func (param "line" string)))))
+                (core module $memory (memory (export "m") 1) (data (i32.const 0) "{line}"))
+                (core instance $m (instantiate $memory))
+                (core func $log (canon lower (func $context "log") (memory (core memory $m "m"))))
+                (core module $code
+                    (import "host" "log" (func $log (param i32 i32)))
+                    (func (export "run")
+                        (call $log (i32.const 0) (i32.const {length}))
+                        unreachable))
+                (core instance $i
+                    (instantiate $code (with "host" (instance (export "log" (func $log))))))
+                (func (export "run") (canon lift (core func $i "run"))))"#
+        );
+        Bytes::from(wat::parse_str(text).unwrap())
+    };
+    check(&abort("failed: TableError at app.py:7: duplicate"), GuestFault::Exception, None);
+    check(&abort("failed: index.ts:7:3: TableError: duplicate"), GuestFault::Exception, None);
+    check(&abort("failed: panicked at src/lib.rs:7:3: no"), GuestFault::Unreachable, None);
+}
+
+#[test]
 fn functions_fault_reports_stack_overflow_and_a_bad_allocator() {
     let load = |address: i32| {
         plain(&format!(

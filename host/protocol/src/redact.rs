@@ -154,6 +154,7 @@ impl<'a> Redactor<'a> {
             | TooManyWrites
             | KeyOrValueLength
             | GuestFault::Timer
+            | Exception
             | ReadOnly => {}
             ResultTooLarge | RevisionUnknown | TableKey | Table | SchemaChanging | TooManyReads => {
             }

@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::table_tag;
+use crate::access::{describe_table_keys, table_tag};
 use crate::key::Pattern;
 use crate::limits::{
     CALL_COMMIT_BYTES_MAX, CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX,
@@ -23,6 +23,9 @@ pub const CAUSE: &str = "failed: ";
 
 /// The prefix of the cause that the host reports for [`GuestFault::OutOfFuel`].
 pub const FUEL_CAUSE: &str = "it spent ";
+
+/// The prefix of the cause that the Rust SDK reports for a panic.
+const PANIC_CAUSE: &str = "panicked";
 
 /// A guest failure. It is the same on every replica and does not affect later calls.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,13 +71,24 @@ pub enum GuestFault {
     ReadOnly,
     /// The guest set a timer or a TTL with invalid arguments.
     Timer,
+    /// The guest reported an exception that it did not catch, and then executed `unreachable`.
+    Exception,
 }
 
 impl GuestFault {
+    /// Returns the fault of a guest that has logged these lines and then executed `unreachable`.
+    /// An interpreter ends a call in this way after an uncaught exception.
+    pub fn of_abort(lines: &[String]) -> Self {
+        match Self::Unreachable.cause(lines) {
+            Some(cause) if !cause.starts_with(PANIC_CAUSE) => Self::Exception,
+            _ => Self::Unreachable,
+        }
+    }
+
     /// Describes the fault, including the cause from the call's log lines.
     pub fn explained(&self, lines: &[String]) -> String {
         match (self, self.cause(lines)) {
-            (Self::Unreachable, Some(cause)) => cause.into(),
+            (Self::Unreachable | Self::Exception, Some(cause)) => cause.into(),
             (_, Some(cause)) => format!("{self}: {cause}"),
             (_, None) => self.to_string(),
         }
@@ -105,6 +119,7 @@ impl fmt::Display for GuestFault {
         match self {
             Self::OutOfFuel => write!(f, "out of fuel"),
             Self::Unreachable => write!(f, "panicked or overflowed the call stack"),
+            Self::Exception => write!(f, "threw an uncaught exception"),
             Self::OutOfMemory => write!(f, "out of memory"),
             Self::OutOfBounds => write!(f, "access out of bounds"),
             Self::Arithmetic => write!(f, "arithmetic trap"),
@@ -147,21 +162,15 @@ impl fmt::Display for GuestFault {
             Self::ReadOnly => write!(f, "made a write, but is declared read-only"),
             Self::Timer => write!(f, "cannot set a timer or TTL"),
             Self::Trap => write!(f, "trapped"),
-            Self::OutOfScope { keys }
-                if let Some(table) = table_name(keys.begin())
-                    && let Some(tag) = table_tag(keys).map(String::from_utf8_lossy) =>
-            {
+            Self::OutOfScope { keys } if let Some(table) = table_name(keys.begin()) => {
+                let part = describe_table_keys(table, keys);
+                let tag = table_tag(keys).map(String::from_utf8_lossy).unwrap_or_default();
                 write!(
                     f,
-                    "accessed table {table}, outside its key scope: if it may use the rows with \
-                     the tag {tag}, add {TABLE_PREFIX}{table}/{tag}* with `aspen auth scope`"
+                    "accessed {part}, outside its key scope: to allow that, add \
+                     {TABLE_PREFIX}{table}/{tag}* with `aspen auth scope`"
                 )
             }
-            Self::OutOfScope { keys } if let Some(table) = table_name(keys.begin()) => write!(
-                f,
-                "accessed table {table}, outside its key scope: add {TABLE_PREFIX}{table}/* with \
-                 `aspen auth scope`"
-            ),
             Self::OutOfScope { keys } => {
                 write!(f, "accessed {keys}, outside its key scope: see `aspen auth scope --help`")
             }
@@ -193,7 +202,7 @@ mod tests {
     fn fault_outside_the_key_scope_names_the_table() {
         let keys = "@table/stock/schema/{0}".parse().unwrap();
         let message = GuestFault::OutOfScope { keys }.to_string();
-        assert!(message.starts_with("accessed table stock, "), "{message}");
+        assert!(message.starts_with("accessed the schema of table stock, "), "{message}");
         assert!(message.contains("add @table/stock/* "), "{message}");
     }
 }

@@ -34,6 +34,8 @@ pub(super) struct CallState {
     pub is_refused_memory: bool,
     /// True if the guest's last log line gives the cause of the failure.
     pub has_logged_cause: bool,
+    /// What `unreachable` means after the guest's log lines, which are the same on every replica.
+    pub abort: GuestFault,
 }
 
 /// What a call has spent its fuel on. The guest's instructions have used the rest.
@@ -74,8 +76,11 @@ pub(super) fn call_fault(
     if let Some(trap) = error.downcast_ref::<Trap>() {
         let fault = guest_fault(*trap);
         let fault = fault.ok_or_else(|| HostError::new("running a function", trap.to_string()))?;
-        let is_starved = fault == GuestFault::Unreachable && state.is_refused_memory;
-        return Ok(if is_starved { GuestFault::OutOfMemory } else { fault });
+        return Ok(match fault {
+            GuestFault::Unreachable if state.is_refused_memory => GuestFault::OutOfMemory,
+            GuestFault::Unreachable => state.abort.clone(),
+            fault => fault,
+        });
     }
     if !state.is_started {
         return Err(HostError::new("instantiating a component", error.into_boxed_dyn_error()));
