@@ -26,6 +26,10 @@ pub const READ_WAIT: Duration = Duration::from_secs(4);
 /// milliseconds. A client with a selective watch may get an empty page and request the next.
 pub const CHANGES_READ_BYTES: usize = 4 << 20;
 
+/// Maximum size of the changes that a historical cross-shard query reads to undo them, on all
+/// shards together. Each read from another node goes through that shard's later changes again.
+pub const QUERY_CHANGES_BYTES_MAX: u64 = 1 << 30;
+
 /// How long a shard lets changes accumulate before checking its watches again, if the previous
 /// batch matched no watch.
 pub const CHANGES_PAUSE: Duration = Duration::from_millis(5);

@@ -28,6 +28,10 @@ use crate::reads::Snapshot;
 use crate::replica::Replica;
 use crate::replication::{local_leader, local_replica};
 
+/// The size of the changes that a historical query may undo for one budget unit. Reading them takes
+/// about as long as a unit of fuel.
+const UNIT_CHANGE_BYTES: u64 = 128 << 10;
+
 /// What a query records about its reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Tracing {
@@ -72,6 +76,11 @@ pub async fn query_cross_shard(
     let mut compactions = 0..1;
     loop {
         let ran = run(runner, &replica, caller, call, &snapshot, tracing).await;
+        if snapshot.is_historical()
+            && let Some(client) = runner.access.grants.find(PeerId::from_bytes(*caller.as_bytes()))
+        {
+            client.account.meter.charge(snapshot.change_bytes() / UNIT_CHANGE_BYTES);
+        }
         // A new snapshot includes a write that could not be undone.
         let is_outdated = match ran {
             Err(ErrorReply::ValueNotKept { .. }) => Instant::now() < until,

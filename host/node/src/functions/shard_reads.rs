@@ -34,6 +34,10 @@ use crate::reads::{Snapshot, no_response};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_replica, send_to_leader};
 
+/// The most reads that a historical query has in flight. Their cost is known only afterwards, so
+/// this bounds how far it can exceed its limit on changes.
+const HISTORICAL_READS_MAX: usize = 16;
+
 /// The state that functions read.
 pub enum ReadState<'a> {
     /// Any state, including cached descriptors.
@@ -274,8 +278,18 @@ async fn serve(
             Ok(Found::default())
         }
         Need::Records(fetches) => {
-            let all = fetches.into_iter().map(|(shard, it)| fetch(runner, state, shard, it));
-            Ok(Found { records: try_join_all(all).await?, ..Found::default() })
+            let at_once = match state {
+                ReadState::Snapshot(snapshot) if snapshot.is_historical() => HISTORICAL_READS_MAX,
+                _ => usize::MAX,
+            };
+            let mut records = vec![];
+            let mut fetches = fetches.into_iter();
+            while !fetches.as_slice().is_empty() {
+                let next = fetches.by_ref().take(at_once);
+                let all = try_join_all(next.map(|(shard, it)| fetch(runner, state, shard, it)));
+                records.extend(all.await?);
+            }
+            Ok(Found { records, ..Found::default() })
         }
     }
 }

@@ -75,20 +75,27 @@ pub async fn historical(
             }
         }
     }
-    undo(replica, move |key| range.contains(key.as_bytes()), at).await
+    Ok(undo(replica, move |key| range.contains(key.as_bytes()), at).await?.0)
 }
 
-/// Returns the applied state of the wanted keys with the changes after `at` undone.
+/// Returns the applied state of the wanted keys with the changes after `at` undone, and the size of
+/// the changes that it has read.
 pub async fn undo(
     replica: &Replica,
     is_wanted: impl Fn(&Key) -> bool + Send + 'static,
     at: At,
-) -> Result<PinnedView, ErrorReply> {
+) -> Result<(PinnedView, u64), ErrorReply> {
     let reader = replica.reader.clone();
-    let pinned = Runtime::spawn_blocking(move || reader.pin_historical(&is_wanted, at)).await;
-    let pinned = pinned
+    let pinned = Runtime::spawn_blocking(move || {
+        let mut read_bytes = 0;
+        let pinned = reader.pin_historical(&is_wanted, at, &mut read_bytes);
+        (pinned, read_bytes)
+    });
+    let (pinned, read_bytes) = pinned
+        .await
         .map_err(|_| ErrorReply::Failed { reason: "panic during a historical read".into() })?;
-    pinned.map_err(failed)?.map_err(|refusal| refuse(replica.id, refusal))
+    let view = pinned.map_err(failed)?.map_err(|refusal| refuse(replica.id, refusal))?;
+    Ok((view, read_bytes))
 }
 
 /// Waits until all changes to `range` up to `time` are applied.

@@ -21,6 +21,8 @@
 //! scope: why a historical read is consistent (`historical.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
@@ -34,7 +36,7 @@ use aspen_protocol::{Consistency, ErrorReply};
 use aspen_store::{PinnedView, StateReader};
 use futures::future::try_join_all;
 
-use crate::limits::{BATCH_LOCK_WAIT, PREPARE_WAIT, REQUEST_ROUND_TRIPS};
+use crate::limits::{BATCH_LOCK_WAIT, PREPARE_WAIT, QUERY_CHANGES_BYTES_MAX, REQUEST_ROUND_TRIPS};
 use crate::peer::{LeaderReply, LeaderRequest, SnapshotReply, SnapshotStep};
 use crate::reads::historical::{pass, undo, wait_until_applied};
 use crate::replica::{Replica, failed};
@@ -50,6 +52,8 @@ pub struct Snapshot {
     /// The index of the entry that each shard's leader had applied at the beginning.
     applied: BTreeMap<ShardId, u64>,
     kind: Kind,
+    /// The size of the changes that have been read to undo them, on all nodes. Clones share it.
+    change_bytes: Arc<AtomicU64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -99,12 +103,35 @@ impl Snapshot {
         }
         let times = times.into_iter();
         let time = if is_injected(Bug::EarlySnapshot) { times.min() } else { times.max() };
-        Ok(Self { time: time.unwrap_or_default(), included, applied, kind })
+        Ok(Self {
+            time: time.unwrap_or_default(),
+            included,
+            applied,
+            kind,
+            change_bytes: Arc::default(),
+        })
     }
 
     /// Returns a snapshot at a time that a client chose.
     pub fn historical(time: Timestamp) -> Self {
-        Self { time, included: BTreeMap::new(), applied: BTreeMap::new(), kind: Kind::Historical }
+        Self {
+            time,
+            included: BTreeMap::new(),
+            applied: BTreeMap::new(),
+            kind: Kind::Historical,
+            change_bytes: Arc::default(),
+        }
+    }
+
+    /// Returns the size of the changes that the snapshot's reads have had to read.
+    pub fn change_bytes(&self) -> u64 {
+        self.change_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if a historical snapshot may read no more changes. Fuel does not bound that
+    /// work, because it depends on where the replicas are.
+    fn is_exhausted(&self) -> bool {
+        self.is_historical() && self.change_bytes() >= QUERY_CHANGES_BYTES_MAX
     }
 
     pub fn is_historical(&self) -> bool {
@@ -138,7 +165,11 @@ impl Snapshot {
         if !self.is_historical() && is_unchanged(&header, at) {
             view = reader.pin_now().ok().filter(|view| is_unchanged(&view.header(), at));
         }
-        let view = view.or_else(|| reader.pin_historical(&|_| true, at).ok()?.ok());
+        if view.is_none() && !self.is_exhausted() {
+            let mut bytes = 0;
+            view = reader.pin_historical(&|_| true, at, &mut bytes).ok().and_then(Result::ok);
+            self.change_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
         match view {
             Some(view) if view.header().router == router && !view.header().is_sealed() => {
                 Pinned::View(view.into())
@@ -171,10 +202,21 @@ impl Snapshot {
         shard: ShardId,
         fetch: Fetch,
     ) -> Result<Fetched, ErrorReply> {
+        if self.is_exhausted() {
+            let reason = format!(
+                "the query has read more than {} MiB of changes to reconstruct its keys; use a \
+                 later timestamp, or fewer and larger reads",
+                QUERY_CHANGES_BYTES_MAX >> 20
+            );
+            return Err(ErrorReply::Invalid { reason });
+        }
         let step =
             SnapshotStep::Read { at: self.at(shard), is_historical: self.is_historical(), fetch };
         match send(node, shard, step).await? {
-            SnapshotReply::Read(fetched) => Ok(fetched),
+            SnapshotReply::Read { fetched, change_bytes } => {
+                self.change_bytes.fetch_add(change_bytes, Ordering::Relaxed);
+                Ok(fetched)
+            }
             _ => Err(no_response(shard)),
         }
     }
@@ -211,7 +253,7 @@ pub async fn run_snapshot_step(
             Ok(SnapshotReply::Passed(replica.reader.applied()))
         }
         SnapshotStep::Read { at, is_historical, fetch } => {
-            read(node, replica, at, is_historical, fetch).await.map(SnapshotReply::Read)
+            read(node, replica, at, is_historical, fetch).await
         }
     }
 }
@@ -222,7 +264,7 @@ async fn read(
     at: At,
     is_historical: bool,
     fetch: Fetch,
-) -> Result<Fetched, ErrorReply> {
+) -> Result<SnapshotReply, ErrorReply> {
     let (range, keys) = match &fetch {
         Fetch::Keys(keys) => (span(keys), Some(BTreeSet::from_iter(keys.iter().cloned()))),
         Fetch::Page { range, .. } => (range.clone(), None),
@@ -236,15 +278,15 @@ async fn read(
         At::Revision(_) => replica.ready(Consistency::Linearizable).await?,
     }
     if !is_historical && let Some(fetched) = read_unchanged(replica, at, &fetch).await? {
-        return Ok(fetched);
+        return Ok(SnapshotReply::Read { fetched, change_bytes: 0 });
     }
     let is_wanted = move |key: &Key| match &keys {
         Some(keys) => keys.contains(key),
         None => range.contains(key.as_bytes()),
     };
-    let view = undo(replica, is_wanted, at).await?;
+    let (view, change_bytes) = undo(replica, is_wanted, at).await?;
     let read = replica.reader.offload(move |_| view.read(|view, header| fetch.read(view, header)));
-    read.await.map_err(failed)
+    Ok(SnapshotReply::Read { fetched: read.await.map_err(failed)?, change_bytes })
 }
 
 /// Moves a shard's clock past a time that another shard has reached, which needs no bound.

@@ -80,11 +80,12 @@ impl UndoBuffer<'_> {
 impl StateReader {
     /// Returns a view of the wanted keys at a time that the replica has already applied. The view
     /// shows the current aliases and components, not historical ones. Blocks on disk I/O while
-    /// reading all later changes.
+    /// reading all later changes, whose size it adds to `read_bytes` even if it fails.
     pub fn pin_historical(
         &self,
         is_wanted: &dyn Fn(&Key) -> bool,
         at: At,
+        read_bytes: &mut u64,
     ) -> Result<Result<PinnedView, HistoryRefusal>, HostError> {
         let (revision, time) = self.header().switched;
         let is_earlier = match at {
@@ -106,8 +107,10 @@ impl StateReader {
         let present = view.header();
         let mut undone =
             UndoBuffer { is_wanted, at, records: Memtable::default(), bytes: 0, refusal: None };
-        let read =
-            self.changes(after, &mut |set| set.revision <= present.revision && undone.take(set))?;
+        let read = self.changes(after, &mut |set| {
+            *read_bytes += set.bytes() as u64;
+            set.revision <= present.revision && undone.take(set)
+        })?;
         if let Err(log) = read {
             return Ok(Err(HistoryRefusal::Compacted(log)));
         }
