@@ -5,29 +5,37 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use aspen_core::codec::decode;
+use aspen_core::codec::{decode, encode};
+use aspen_core::cross_shard::Fetch;
 use aspen_core::entry::{Command, Outcome, RestoredPart};
 use aspen_core::ids::{Caller, LayoutId, NodeId, Owner, ShardId, TxnId};
+use aspen_core::key::Key;
 use aspen_core::placement::{PLACEMENT_KEY, Placement, PlacementChange};
 use aspen_core::refusal::Refusal;
 use aspen_core::transaction::{Read, WriteOp};
 use aspen_core::two_phase::{LockSet, Reserve};
-use aspen_net::{BoxFuture, NetError, PeerAddr, Purpose, Transport};
-use aspen_protocol::{ErrorReply, PROTOCOL_VERSION};
+use aspen_net::{BoxFuture, Handler, NetError, PeerAddr, Purpose, Transport};
+use aspen_protocol::{Consistency, ErrorReply, PROTOCOL_VERSION};
 use bytes::Bytes;
 
 use crate::cross_shard::unlocked;
-use crate::limits::{BUDGETS_MAX, OUTGOING_KEEP, PREPARE_WAIT, WRITE_WAIT};
+use crate::limits::{
+    BUDGETS_MAX, OUTGOING_KEEP, PREPARE_WAIT, QUERY_CHANGES_BYTES_MAX, WRITE_WAIT,
+};
 use crate::node::NoNetwork;
 use crate::peer::{
-    Envelope, LeaderReply, LeaderRequest, PeerMessage, PlacementMap, SnapshotPart,
+    Envelope, LeaderReply, LeaderRequest, PeerError, PeerMessage, PlacementMap, SnapshotPart,
     SnapshotPartRequest, SnapshotStep,
 };
 use crate::placement::{PROTOCOL_KEY, raise};
+use crate::reads::Snapshot;
 use crate::replica::Replica;
 use crate::replication::send_to_leader;
 use crate::replication::system::{self, SystemValues};
-use crate::{Clock, Identity, NodeConfig, ShardedRaftNode, Timing, WasmFunctions, placement};
+use crate::{
+    Clock, Identity, NodeConfig, NodeHandler, NodeOptions, ShardedRaftNode, Timing, WasmFunctions,
+    placement,
+};
 
 const SHARD: ShardId = ShardId::new(0);
 
@@ -162,11 +170,20 @@ async fn node_on(
     clock: Clock,
     transport: Arc<dyn Transport>,
 ) -> Arc<ShardedRaftNode> {
+    node_with(directory, clock, transport, NodeOptions::default()).await
+}
+
+async fn node_with(
+    directory: &Path,
+    clock: Clock,
+    transport: Arc<dyn Transport>,
+    options: NodeOptions,
+) -> Arc<ShardedRaftNode> {
     let identity = Identity::new(1, NodeId::new(2), 1, address("07"));
     let log = aspen_store::Log::open(directory.join("log"), identity.store()).unwrap();
     let states = directory.into();
     let timing = Timing::default();
-    let config = NodeConfig { identity, states, timing, clock, options: Default::default() };
+    let config = NodeConfig { identity, states, timing, clock, options };
     let functions = Arc::new(WasmFunctions::new(Default::default()).unwrap());
     ShardedRaftNode::start(config, log, transport, functions).await.unwrap()
 }
@@ -401,5 +418,111 @@ async fn tenant_reservation_expires_while_its_attempt_is_in_flight() {
     assert!(unlocked(node, &replica, txn, until).await);
     drop(attempt);
     drop(replica);
+    store.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn historical_snapshot_reads_a_bounded_amount_of_changes() {
+    const VALUES: u64 = 16;
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
+    let node = store.node().local();
+    store.client().put("old", "1").await.unwrap();
+    let time = node.replica(SHARD).unwrap().reader.header().committed;
+    let snapshot = Snapshot::historical(time);
+    snapshot.catch_up(node, SHARD).await.unwrap();
+    for number in 0..VALUES {
+        store.client().put(format!("new/{number}"), vec![7; 1 << 20]).await.unwrap();
+    }
+
+    // Each read goes through all of those values, although it needs none.
+    let read = || snapshot.read(node, SHARD, Fetch::Keys(vec![Key::new("old").unwrap()]));
+    for _ in 0..QUERY_CHANGES_BYTES_MAX / (VALUES << 20) {
+        assert!(read().await.unwrap().records[0].1.is_some());
+    }
+    let refused = read().await.unwrap_err().to_string();
+    assert!(refused.contains("MiB of changes"), "{refused}");
+    store.close().await;
+}
+
+/// Starts node 2 as the only node of a cluster.
+async fn sole_node(directory: &Path, options: NodeOptions) -> Arc<ShardedRaftNode> {
+    let transport = Arc::new(NoNetwork(address("07")));
+    let node = node_with(directory, Clock::system(), transport, options).await;
+    node.initialize(&[(NodeId::new(2), address("07"))]).await.unwrap();
+    node.wait_until_ready().await;
+    node
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_reads_by_lease_are_counted_as_such() {
+    for lease_reads in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let options = NodeOptions { lease_reads, ..NodeOptions::default() };
+        let node = sole_node(directory.path(), options).await;
+        let replica = node.local().replica(SHARD).unwrap();
+        let count = || replica.reads_by_lease.load(Ordering::Relaxed);
+        // A lease can lapse on a busy machine, so not every read has to use it.
+        for _ in 0..20 {
+            let entry = replica.encoded_entry(Caller::LOCAL, None, Command::Noop);
+            assert!(replica.propose(entry).await.is_ok());
+            assert!(replica.ready(Consistency::Linearizable).await.is_ok());
+        }
+        assert_eq!(count() > 0, lease_reads);
+        drop(replica);
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replica_serves_and_keeps_only_its_own_generation() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = sole_node(directory.path(), NodeOptions::default()).await;
+    let local = node.local();
+    let send = async |generation| {
+        let message = PeerMessage::ReadIndex;
+        let body =
+            encode(&Envelope { cluster: local.cluster(), shard: SHARD, generation, message });
+        let handler = NodeHandler(node.clone());
+        let reply = handler.handle(address("07").id.into(), Purpose::Raft, body).await;
+        decode::<Result<Option<u64>, PeerError>>(&reply).unwrap()
+    };
+    let next = LayoutId::new(1);
+    assert!(send(LayoutId::FIRST).await.is_ok());
+    assert_eq!(send(next).await, Err(PeerError::NoShard { shard: SHARD }));
+
+    // The map replaces the group, as the removal of a lost node does.
+    let replace = |map: &mut Placement| {
+        map.shards[0].generation = next;
+        Ok(true)
+    };
+    system::update(local, PLACEMENT_KEY, replace).await.unwrap();
+    let replaced = async {
+        while local.replica(SHARD).is_none_or(|replica| replica.generation() != next) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), replaced).await.unwrap();
+    assert_eq!(local.opener().stored_generation(SHARD), next);
+    assert!(send(next).await.is_ok());
+    assert_eq!(send(LayoutId::FIRST).await, Err(PeerError::NoShard { shard: SHARD }));
+    node.stop().await;
+}
+
+/// Regression test: the sizes counted only files, which a restore leaves nearly empty.
+#[tokio::test(flavor = "multi_thread")]
+async fn reported_sizes_include_unflushed_writes() {
+    const BYTES: usize = 1 << 20;
+    let directory = tempfile::tempdir().unwrap();
+    let store = crate::open(directory.path()).await.unwrap();
+    let client = store.client();
+    let admin = client.admin();
+    admin.set_retention(aspen_client::Retention::NONE).await.unwrap();
+    for key in ["a", "b"] {
+        store.client().put(key, vec![7; BYTES]).await.unwrap();
+    }
+    let shard = admin.status().await.remove(0).1.unwrap().shards[0].bytes;
+    let states = admin.disk_usage().await.remove(0).1.unwrap().states;
+    assert!(shard.min(states) >= 2 * BYTES as u64, "{shard} {states}");
     store.close().await;
 }

@@ -171,8 +171,8 @@ pub struct ReplicaStatus {
     pub warning: Option<String>,
     /// The shard's members as known to this replica, and whether each is a voter.
     pub replicas: Vec<(NodeId, bool)>,
-    /// The combined size of the state file, its write-ahead log and the change log segments, in
-    /// bytes. Excludes memtables and the Raft log.
+    /// The combined size of the state file, its write-ahead log, the change log segments and the
+    /// unflushed writes, in bytes. Excludes the Raft log.
     pub bytes: u64,
     /// The estimated memory of the replicated state that cannot be evicted, in bytes: sessions and
     /// their outcomes, leases and their keys, locks, decisions and quotas. Excludes memtables.
@@ -204,7 +204,7 @@ pub struct DiskUse {
     /// The size of the Raft log files.
     pub log_file: u64,
     /// The size of the stored rows, including partially filled pages, plus the size of the change
-    /// logs.
+    /// logs and of the unflushed writes.
     pub states: u64,
     /// The size of the state files, their write-ahead logs, and the change log segments.
     pub state_files: u64,

@@ -91,6 +91,8 @@ pub struct NodeActivity {
     pub timers: TimerHealth,
     /// The schema change jobs, if this node runs them.
     pub jobs: JobHealth,
+    /// The reads that each replica has served by its leader lease. A batch counts once.
+    pub lease_reads: Vec<(ShardId, u64)>,
 }
 
 /// The work of one replica's apply.

@@ -221,6 +221,14 @@ impl Nodes {
         let help = "Function calls that ran in parallel, and were then repeated or refused.";
         let calls = replicas.iter().map(|(of, apply)| (of.clone(), apply.repeated_calls));
         counters(out, "replica_repeated_calls", help, calls)?;
+        let mut reads = vec![];
+        for (of, activity) in each() {
+            for (shard, count) in &activity.lease_reads {
+                reads.push((with(of.clone(), "shard", shard_name(*shard)), *count));
+            }
+        }
+        let help = "Reads served by the leader's lease instead of a quorum; a batch counts once.";
+        counters(out, "replica_lease_reads", help, reads)?;
         let mut gauge = |name, help, value: fn(&NodeActivity) -> f64| {
             gauges(out, name, help, each().map(|(of, it)| (of, value(it))))
         };
@@ -320,7 +328,7 @@ impl Nodes {
         gauges(out, "replica_lag_entries", help, lag)?;
         let help = "Number of keys in the shard.";
         gauges(out, "shard_keys", help, self.each_replica(|_, replica| replica.keys as f64))?;
-        let help = "Size of the replica's state on disk, in bytes.";
+        let help = "Size of the replica's state in bytes, including unflushed writes.";
         gauges(
             out,
             "replica_state_bytes",

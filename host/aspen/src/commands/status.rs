@@ -3,9 +3,9 @@
 //! ```text
 //! n2 (127.0.0.1:4002) is unreachable: ...
 //!
-//! node  state        leaders  replicas  applied/s     size  in memory
-//! n1    up                 3         8        120  1.2 MiB     14 KiB
-//! n2    unreachable
+//! node  state        leaders  replicas  applied/s     size  in memory  address
+//! n1    up                 3         8        120  1.2 MiB     14 KiB  127.0.0.1:4001
+//! n2    unreachable                                                    127.0.0.1:4002
 //!
 //! shard  leader  term    applied  applied/s       size      keys  digest            replicas
 //! s0     n1      1            41          0      65 kB        12  0f3a...           n1 n2 n3
@@ -168,14 +168,16 @@ fn print(diagnosis: &Diagnosis<'_>, all_shards: bool) -> Result<(), Failure> {
         print_line(&diagnosis.healthy_summary())?;
     }
     problems.iter().try_for_each(|problem| print_line(problem))?;
-    let mut table = Table::new("node, state, >leaders, >replicas, >applied/s, >size, >in memory");
+    let mut table =
+        Table::new("node, state, >leaders, >replicas, >applied/s, >size, >in memory, address");
     let mut rows: Vec<_> = nodes.iter().map(|node| (node.node, Some(node))).collect();
     rows.extend(diagnosis.unresponsive().into_iter().map(|node| (node, None)));
     rows.sort_by_key(|(node, _)| *node);
     for (node, status) in rows {
+        let address = host_and_port(diagnosis.info, node);
         match status {
-            Some(status) => add_node(&mut table, status),
-            None => table.row(&[&node, &"unreachable"]),
+            Some(status) => add_node(&mut table, status, address),
+            None => table.row(&[&node, &"unreachable", &"", &"", &"", &"", &"", &address]),
         }
     }
     print_line(&format!("\n{table}"))?;
@@ -240,7 +242,13 @@ fn print_horizon(
     }
 }
 
-fn add_node(table: &mut Table, status: &NodeStatus) {
+/// Returns a node's address without its public key, or nothing if the node has been removed.
+fn host_and_port(info: &ClusterInfo, node: NodeId) -> &str {
+    let Some(placed) = info.placement.nodes.get(&node) else { return "" };
+    placed.address.split_once('@').map_or(&placed.address, |(_, address)| address)
+}
+
+fn add_node(table: &mut Table, status: &NodeStatus, address: &str) {
     let sum = |of: fn(&ReplicaStatus) -> u64| status.shards.iter().map(of).sum::<u64>();
     let leads = status.shards.iter().filter(|shard| shard.leader == Some(status.node)).count();
     let replicas = status.shards.iter().chain(status.system.as_deref());
@@ -257,6 +265,7 @@ fn add_node(table: &mut Table, status: &NodeStatus) {
         &rate,
         &size(bytes),
         &resident,
+        &address,
     ]);
 }
 
@@ -364,7 +373,7 @@ mod tests {
     fn failed_system_replica_is_counted_in_the_row_of_its_node() {
         let system = Some(Box::new(replica(ShardId::SYSTEM, true)));
         let mut table = Table::new("node, state");
-        add_node(&mut table, &NodeStatus { system, ..NodeStatus::default() });
+        add_node(&mut table, &NodeStatus { system, ..NodeStatus::default() }, "");
         assert!(table.to_string().contains("1 FAILED"), "{table}");
     }
 }

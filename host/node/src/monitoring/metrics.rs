@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aspen_core::codec::decode;
@@ -82,6 +83,7 @@ async fn activity(node: &LocalNode) -> NodeActivity {
             repeated_calls: replica.reader.repeated_calls(),
         };
         activity.apply.push((replica.id, apply));
+        activity.lease_reads.push((replica.id, replica.reads_by_lease.load(Ordering::Relaxed)));
         if node.leads(replica.id) {
             let reader = replica.reader.clone();
             let now = replica.now();

@@ -68,7 +68,10 @@ pub fn disk_use(node: &LocalNode) -> DiskUse {
         log: logs.iter().map(|log| log.all).sum(),
         log_max: LogBytes::all_max(&logs, node.opener().log_bytes_max),
         log_file: node.opener().log.disk_bytes(),
-        states: node.replicas().map(|replica| replica.reader.used_bytes()).sum(),
+        states: node
+            .replicas()
+            .map(|replica| replica.reader.used_bytes() + replica.reader.unflushed_bytes())
+            .sum(),
         state_files: node.replicas().map(|replica| replica.reader.bytes()).sum(),
         snapshots: node.replicas().map(|replica| replica.reader.snapshot_bytes()).sum(),
         space: node.space.status(),

@@ -3,6 +3,7 @@
 //! Out of scope: replica operations, which the other files in this module implement.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
 
 use aspen_core::ids::{CatalogVersion, LayoutId, ShardId};
 use aspen_core::sync::Mutex;
@@ -54,6 +55,8 @@ pub struct Replica {
     pub(super) quick_voters: Mutex<Option<QuickVoters>>,
     /// True if this replica may serve reads by its lease while it leads.
     pub lease_reads: bool,
+    /// The number of times that the lease has saved asking a quorum.
+    pub reads_by_lease: AtomicU64,
     pub(super) batches: Batches,
     pub(super) clock: ShardClock,
     /// A warning about a digest mismatch that cannot be attributed to this replica with certainty.
@@ -118,6 +121,7 @@ impl Replica {
             linearized: Mutex::default(),
             quick_voters: Mutex::default(),
             lease_reads: false,
+            reads_by_lease: AtomicU64::new(0),
             batches: Batches::default(),
             clock,
             warning,

@@ -4,6 +4,7 @@
 //! or, for a stale read, a state within its staleness bound. Staleness is measured on the local
 //! clock, so clock skew does not matter.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aspen_core::bug::{Bug, is_injected};
@@ -29,7 +30,10 @@ impl Replica {
         let ready = async {
             match consistency {
                 Consistency::Linearizable => match self.read_by_lease().await {
-                    Some(linearizer) => self.await_applied(linearizer).await?,
+                    Some(linearizer) => {
+                        self.await_applied(linearizer).await?;
+                        self.reads_by_lease.fetch_add(1, Ordering::Relaxed);
+                    }
                     None => self.linearize().await?,
                 },
                 Consistency::Stale { max_age_ms } if self.is_fresh(started, max_age_ms) => {

@@ -48,7 +48,7 @@ impl Replica {
             failed: state.failed.or(failed),
             warning: self.warning.lock().clone(),
             replicas,
-            bytes: self.reader.bytes(),
+            bytes: self.reader.bytes() + self.reader.unflushed_bytes(),
             resident_bytes: state.resident_bytes,
             rate: self.rate.per_second(Instant::now(), self.reader.applied_entries()),
             receiving: self.incoming.progress.get(),

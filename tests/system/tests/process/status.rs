@@ -30,7 +30,10 @@ fn process_status_lists_problems_and_remedies_first() {
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[0].starts_with("n3 (127.0.0.1:"), "{text}");
     assert!(lines[0].ends_with("remove it with `aspen cluster remove-node 3`"), "{text}");
-    assert!(lines.contains(&"n3    unreachable"), "{text}");
+    for start in ["n1    up ", "n3    unreachable "] {
+        let line = lines.iter().find(|line| line.starts_with(start)).expect(&text);
+        assert!(line.contains("  127.0.0.1:"), "{text}");
+    }
     let leaders = lines.iter().filter(|line| line.starts_with('s') && !line.starts_with("shard"));
     let leaders: Vec<&str> = leaders.map(|line| line.split_whitespace().nth(1).unwrap()).collect();
     assert!(leaders.len() == 2 && leaders.iter().all(|it| ["n1", "n2"].contains(it)), "{text}");
