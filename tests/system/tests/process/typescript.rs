@@ -80,6 +80,9 @@ fn process_typescript_function_behaves_the_same_in_tests_and_on_a_node() {
     assert_eq!(call(&["evaluate", "tables.book('t', 'p1', '7A', 90)"]).text, "1");
     let ids = [(); 2].map(|()| call(&["evaluate", "crypto.randomUUID()"]).text);
     assert_ne!(ids[0], ids[1]);
+    call(&["as-u8", "throw new Error('no')"]);
+    let statistics = project.succeed(&["function", "stats", "ts"]);
+    assert!(statistics.contains("as-u8: 1 faults: threw an uncaught exception"), "{statistics}");
 
     let results: Vec<String> = serde_json::from_str(TOUR).unwrap();
     for (step, result) in (1..).zip(results) {
