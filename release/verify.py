@@ -105,8 +105,8 @@ class Release(unittest.TestCase):
         (self.directory / "package.json").write_text("{}")
         self.check_client("Node.js", "node app.mjs")
 
-    def test_new_typescript_project_needs_no_clone(self) -> None:
-        self.shell(install("The binary"), new_project("typescript"))
+    def test_new_python_project_needs_no_clone(self) -> None:
+        self.shell(install("The binary"), new_project("python"))
 
     def test_new_rust_project_needs_no_clone(self) -> None:
         self.shell(install("The binary"), new_project("rust"), has_rust=True)
@@ -213,8 +213,8 @@ def blocks(page: str, language: str, section: str | None = None) -> str:
 
 
 def checked(script: str) -> str:
-    """Turns each comment after `aspen get` or `aspen call` into a check of the output."""
-    return re.sub(r"(?m)^(aspen (?:get|call) .*?) +# (.*)$", r'test "$(\1)" = "\2"', script)
+    """Turns each comment after `aspen get`, `call` or `query` into a check of the output."""
+    return re.sub(r"(?m)^(aspen (?:get|call|query) .*?) +# (.*)$", r'test "$(\1)" = "\2"', script)
 
 
 def main() -> None:
