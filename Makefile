@@ -180,7 +180,7 @@ bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling b
 		--load target/release/aspen-load --build "commit $$(release/commit), release profile" $(ARGS)
 
 ##
-## Release artifacts and published results (LTO and PGO; PGO=0 halves the build time):
+## Release artifacts and published results (with link-time optimization):
 ##   bench-peers  compare with etcd, Valkey and PostgreSQL, and write docs/performance.md
 ##   bench-scale  load 20 million keys, and write the results to docs/operations/sizing.md
 bench-peers bench-scale: guest-toolchain

@@ -1,12 +1,9 @@
-//! Writes a workload's initial data, and reads all of it back afterward. Also times a watch.
+//! Writes a workload's initial data, and reads all of it back afterward.
 
-use std::time::Instant;
-
-use aspen_client::{Client, KeyRange, ScanOptions, TransactionBuilder, WatchOptions};
+use aspen_client::{Client, KeyRange, ScanOptions, TransactionBuilder};
 
 use crate::workload::{
-    Audit, Failure, Histogram, OPENING_BALANCE, WATCHED_PUTS, account_key, check_value, join, key,
-    value,
+    Audit, Failure, OPENING_BALANCE, account_key, check_value, join, key, value,
 };
 
 /// Keys per transaction.
@@ -25,19 +22,6 @@ pub async fn run(client: &Client, command: &str, keys: u64) -> Result<String, Fa
         "audit-accounts" => audit(client, true).await,
         _ => Err(format!("unknown command {command}; run without arguments for help").into()),
     }
-}
-
-/// Returns the latencies of [`WATCHED_PUTS`] puts as JSON.
-pub async fn watch(writer: &Client, watcher: &Client) -> Result<String, Failure> {
-    let mut watch = watcher.watch(KeyRange::prefix("key-"), WatchOptions::default()).await?;
-    let latencies = Histogram::new();
-    for number in 0..WATCHED_PUTS {
-        let started = Instant::now();
-        futures::try_join!(writer.put(key(0), value(number)), watch.recv())?;
-        latencies.record(started.elapsed());
-    }
-    watcher.close().await;
-    Ok(format!("{{{}}}", latencies.json_fields()))
 }
 
 /// Writes each shard's keys in ascending order, so that a stalled shard does not delay the others.

@@ -34,7 +34,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const USAGE: &str = "\
 usage: aspen-load put|get|transfer|query [OPTION VALUE]...
        aspen-load fill-keys|fill-accounts|audit-keys|audit-accounts --connect FILE [--keys NUMBER]
-       aspen-load watch-key|tpcc --connect FILE
+       aspen-load tpcc --connect FILE
        aspen-load SCENARIO [--seconds NUMBER]
   --connect      use the cluster in this ticket file, and print JSON [default: a new, filled one]
   --nodes        number of nodes in a new cluster: 1, 3 or 5 [default: 3]
@@ -86,7 +86,6 @@ async fn on_existing(
     }
     let result = match command.as_str() {
         "tpcc" => terminal.run(options, clients.clone()).await?,
-        "watch-key" => bulk::watch(&clients[0], &Client::connect(&ticket).await?).await?,
         name if name.contains('-') => bulk::run(&clients[0], name, options.keys).await?,
         name => Load::new(Operation::parse(name)?, options).run(clients.clone()).await?,
     };

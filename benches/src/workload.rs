@@ -29,10 +29,6 @@ pub const OPTIONS: &str = "
 
 pub const OPENING_BALANCE: u64 = 1 << 40;
 
-/// The number of puts in `watch-key`. Each is timed until it has been acknowledged and a watcher on
-/// another connection has received it.
-pub const WATCHED_PUTS: u64 = 1_000;
-
 /// A prime. Multiplying a rank by it scatters the popular keys over the key space.
 const SCATTER: u64 = 2_654_435_761;
 

@@ -1,6 +1,6 @@
 """The benchmark driver: compares Aspen with other stores or with another revision.
 
-It also generates the published pages, and runs the training workload for PGO.
+It also generates the published pages.
 The load comes from aspen-load and benches/peers; this only controls processes. Requires Linux.
 """
 
@@ -27,7 +27,6 @@ import soak
 import sql
 import storage
 import tpcc
-import train
 import transfers
 from system import ROOT, Failure, describe, log
 
@@ -200,10 +199,6 @@ def parse():
         ("--memory", positive(int), 512, "the node's memory budget in MiB"),
         *baseline,
     )
-    command(
-        "train", "run the workload for profile-guided optimization", *common,
-        ("--seconds", positive(float), 1, "duration of each load, per replica"),
-    )
     command("render", "generate the pages again from the saved results")
     command("check", "fail if a page differs from the saved results")
     return parser.parse_args()
@@ -228,7 +223,7 @@ def main():
     options = parse()
     actions = {
         "run": revisions.compare, "languages": languages.compare, "forum": forum.compare,
-        "pools": pools.compare, "gateway": gateway.compare, "train": train.train,
+        "pools": pools.compare, "gateway": gateway.compare,
     }
     if action := actions.get(options.command):
         with tempfile.TemporaryDirectory(prefix="aspen-bench-", dir=options.data) as directory:

@@ -7,13 +7,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
-use h2::{RecvStream, SendStream};
+use h2::SendStream;
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 
 use crate::peer::{NO_QUERY, Peer, Result};
 use crate::workload::{
-    Histogram, OPENING_BALANCE, Operation, Store, WATCHED_PUTS, account_key, check_value, join,
-    key, value,
+    OPENING_BALANCE, Operation, Store, account_key, check_value, join, key, value,
 };
 
 /// Keys and accounts per transaction while filling. etcd allows 128 operations.
@@ -123,35 +122,6 @@ impl Etcd {
         }
         Ok(Bytes::from(frame).slice(5..))
     }
-}
-
-/// Returns the latencies of [`WATCHED_PUTS`] puts as JSON.
-pub async fn watch(address: &str) -> Result<String> {
-    let (writer, watcher) = (Etcd::connect(address).await?, Etcd::connect(address).await?);
-    let create = message(&[(1, &message(&[(1, &key(0))]))]);
-    let (reply, _stream) = watcher.send("Watch/Watch", &create, false).await?;
-    let (mut events, latencies) = (reply.await?.into_body(), Histogram::new());
-    // The first message confirms the watch.
-    receive(&mut events).await?;
-    for number in 0..WATCHED_PUTS {
-        let started = Instant::now();
-        writer.call("Put", &put(&key(0), &value(number))).await?;
-        check_value(number, nested(&receive(&mut events).await?, &[11, 2, 5])?)?;
-        latencies.record(started.elapsed());
-    }
-    Ok(format!("{{{}}}", latencies.json_fields()))
-}
-
-/// Reads a message from a stream on which only one is pending.
-async fn receive(body: &mut RecvStream) -> Result<Vec<u8>> {
-    let mut frame = vec![];
-    while frame.len() < 5 || frame.len() - 5 < u32::from_be_bytes(frame[1..5].try_into()?) as usize
-    {
-        let data = body.data().await.ok_or("etcd ended the watch")??;
-        body.flow_control().release_capacity(data.len())?;
-        frame.extend_from_slice(&data);
-    }
-    Ok(frame.split_off(5))
 }
 
 fn put(key: &[u8], value: &[u8]) -> Vec<u8> {

@@ -24,7 +24,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "\
 usage: peer-load put|get|transfer|fill|audit-accounts --connect URL [OPTION VALUE]...
-       peer-load watch-key --connect etcd://HOST:PORT
        peer-load tpcc --connect postgresql://USER@HOST:PORT [OPTION VALUE]...
   --connect      the leader: etcd://HOST:PORT, valkey://HOST:PORT or postgresql://USER@HOST:PORT";
 
@@ -51,7 +50,6 @@ async fn select() -> Result<String> {
     let mut arguments = Arguments::read().ok_or_else(usage)?;
     let url = arguments.given.remove("--connect").ok_or_else(usage)?;
     match url.split_once("://") {
-        Some(("etcd", address)) if arguments.command == "watch-key" => etcd::watch(address).await,
         Some(("etcd", address)) => run::<etcd::Etcd>(address, arguments).await,
         Some(("valkey", address)) => run::<valkey::Valkey>(address, arguments).await,
         Some(("postgresql", _)) if arguments.command == "tpcc" => {
