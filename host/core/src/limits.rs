@@ -432,11 +432,11 @@ pub const SIGNATURES_MAX: usize = 64;
 /// them in memory.
 pub const QUOTAS_MAX: usize = 4096;
 
-/// Maximum number of keys scanned per log entry while computing the initial usage of a new quota.
-/// Scanning this many takes a few milliseconds; later entries continue the scan.
+/// Maximum number of keys in one batch while computing the initial usage of a new quota. Scanning
+/// this many takes a few milliseconds. A log entry that has reached it starts no other batch.
 pub const QUOTA_COUNT_KEYS_MAX: u64 = 4096;
 
-/// Maximum number of bytes scanned per log entry while computing the initial usage of a new quota.
+/// Like [`QUOTA_COUNT_KEYS_MAX`], for the number of bytes.
 pub const QUOTA_COUNT_BYTES_MAX: u64 = 4 << 20;
 
 /// Supported replication factors. An even factor would need a larger quorum than the next lower odd

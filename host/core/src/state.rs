@@ -32,7 +32,7 @@ pub use job::{
 pub use lease::{LeaseChanges, LeaseImage, Leases};
 pub use model::Model;
 pub use quota::{Amount, NextUsage, Quota, QuotaLimit, Quotas};
-pub(crate) use quota::{Replacement, UsageChange, Visibility};
+pub(crate) use quota::{CountWork, Replacement, UsageChange, Visibility};
 pub use reshard::{Ownership, ReshardStage, Resharding};
 pub use resident::{Resident, ResidentChanges};
 pub use session::{RequestStatus, SessionChange, SessionImage, Sessions};

@@ -28,8 +28,8 @@ use crate::key::{Pattern, Value};
 use crate::placement::descriptor_key;
 use crate::refusal::Refusal;
 use crate::state::{
-    Catalog, CatalogItem, CatalogUpdate, Header, HeldComponents, ItemName, Ownership, Quota,
-    QuotaLimit, State,
+    Catalog, CatalogItem, CatalogUpdate, CountWork, Header, HeldComponents, ItemName, Ownership,
+    Quota, QuotaLimit, State,
 };
 use crate::transaction::WriteOp;
 use crate::view::{HostError, Record};
@@ -240,7 +240,8 @@ fn install_quotas<S: State>(
                 added += 1;
                 let quota = new_quota(&state.header(), context, prefix, *limit);
                 if added <= QUOTAS_COUNTED_MAX {
-                    quota.count_next(state)?.count_next_layout(state)?
+                    let work = &mut CountWork::default();
+                    quota.count_next(state, work)?.count_next_layout(state, work)?
                 } else {
                     quota
                 }

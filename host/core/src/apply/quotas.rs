@@ -17,7 +17,7 @@ use crate::bug::{Bug, is_injected};
 use crate::key::{Key, Value, is_internal};
 use crate::placement::row_of_shadow;
 use crate::refusal::{QuotaUnit, Refusal};
-use crate::state::{Amount, Quota, Quotas, State, UsageChange};
+use crate::state::{Amount, CountWork, Quota, Quotas, State, UsageChange};
 use crate::transaction::{Operation, Transact, WriteOp};
 use crate::two_phase::{Branch, PartVote};
 use crate::view::HostError;
@@ -28,10 +28,13 @@ type Growth<'a> = BTreeMap<&'a [u8], Amount>;
 /// The last value written to each key, or `None` if it was deleted.
 type Written<'a> = BTreeMap<&'a Key, Option<&'a Value>>;
 
-/// Counts the next batch of existing keys for a newly created quota, if any.
+/// Counts the next batch of existing keys for newly created quotas. Small quotas share an entry.
 pub fn count<S: State>(state: &mut S) -> Result<(), HostError> {
-    if let Some(quota) = state.resident().quotas.first_uncounted() {
-        let quota = quota.count_next(state)?;
+    let mut work = CountWork::default();
+    while work.is_within_limits()
+        && let Some(quota) = state.resident().quotas.first_uncounted()
+    {
+        let quota = quota.count_next(state, &mut work)?;
         state.resident_mut().quotas.set(quota);
     }
     Ok(())
@@ -39,8 +42,11 @@ pub fn count<S: State>(state: &mut S) -> Result<(), HostError> {
 
 /// Like [`count`], for the usage after a reshard. Returns true once every quota is counted.
 pub fn count_next_layout<S: State>(state: &mut S) -> Result<bool, HostError> {
-    if let Some(quota) = state.resident().quotas.first_uncounted_next() {
-        let quota = quota.count_next_layout(state)?;
+    let mut work = CountWork::default();
+    while work.is_within_limits()
+        && let Some(quota) = state.resident().quotas.first_uncounted_next()
+    {
+        let quota = quota.count_next_layout(state, &mut work)?;
         state.resident_mut().quotas.set(quota);
     }
     Ok(state.resident().quotas.first_uncounted_next().is_none())

@@ -74,6 +74,20 @@ pub struct NextUsage {
     cursor: Option<Bytes>,
 }
 
+/// The keys and bytes that one log entry has scanned in order to count quotas.
+#[derive(Default)]
+pub(crate) struct CountWork(Amount);
+
+/// The start of a quota's scan is charged as this many keys, so an entry counts at most 128 quotas.
+const KEYS_PER_SEEK: u64 = QUOTA_COUNT_KEYS_MAX / 128;
+
+impl CountWork {
+    /// Returns true if the entry may start another batch.
+    pub(crate) fn is_within_limits(&self) -> bool {
+        self.0.keys < QUOTA_COUNT_KEYS_MAX && self.0.bytes < QUOTA_COUNT_BYTES_MAX
+    }
+}
+
 /// The effect of one write on the usage of one quota.
 pub(crate) struct UsageChange<'a> {
     pub quota: &'a Quota,
@@ -220,19 +234,28 @@ impl Quota {
     }
 
     /// Counts the next batch of keys and returns the updated quota.
-    pub(crate) fn count_next(&self, view: &dyn View) -> Result<Quota, HostError> {
+    pub(crate) fn count_next(
+        &self,
+        view: &dyn View,
+        work: &mut CountWork,
+    ) -> Result<Quota, HostError> {
         let Some(start) = self.cursor.clone() else { return Ok(self.clone()) };
-        let (found, cursor) = self.count_page(view, start, &|_| true)?;
+        let (found, cursor) = self.count_page(view, start, &|_| true, work)?;
         Ok(Quota { used: self.used.plus(found), cursor, ..self.clone() })
     }
 
     /// Like [`Self::count_next`], for the usage under the next layout.
-    pub(crate) fn count_next_layout(&self, view: &dyn View) -> Result<Quota, HostError> {
+    pub(crate) fn count_next_layout(
+        &self,
+        view: &dyn View,
+        work: &mut CountWork,
+    ) -> Result<Quota, HostError> {
         let mut quota = self.clone();
         if let Some(next) = &mut quota.next
             && let Some(start) = next.cursor.clone()
         {
-            let (found, cursor) = self.count_page(&Stored(view), start, &|it| next.keys.has(it))?;
+            let is_counted = |key: &[u8]| next.keys.has(key);
+            let (found, cursor) = self.count_page(&Stored(view), start, &is_counted, work)?;
             (next.used, next.cursor) = (next.used.plus(found), cursor);
         }
         Ok(quota)
@@ -244,6 +267,7 @@ impl Quota {
         view: &dyn View,
         start: Bytes,
         is_counted: &dyn Fn(&[u8]) -> bool,
+        work: &mut CountWork,
     ) -> Result<(Amount, Option<Bytes>), HostError> {
         let mut found = Amount::default();
         let mut cursor = None;
@@ -270,6 +294,7 @@ impl Quota {
             let value = view.get(&shadow)?.map(|record| record.value);
             found = found.plus(Amount::of(shadow.as_bytes(), value.as_ref()).minus(row));
         }
+        work.0 = work.0.plus(Amount { keys: visited + KEYS_PER_SEEK, bytes: found.bytes });
         Ok((found, cursor))
     }
 
@@ -493,7 +518,9 @@ impl Quotas {
             let mut found = Amount::default();
             let mut cursor = Some(Bytes::new());
             while let Some(start) = cursor.filter(|start| quota.has_counted(start) && continues()) {
-                let (page, next) = quota.count_page(view, start, &|key| quota.has_counted(key))?;
+                let is_counted = |key: &[u8]| quota.has_counted(key);
+                let work = &mut CountWork::default();
+                let (page, next) = quota.count_page(view, start, &is_counted, work)?;
                 found = found.plus(page);
                 cursor = next;
             }

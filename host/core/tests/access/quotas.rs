@@ -162,6 +162,21 @@ fn quotas_of_the_catalog_are_bounded() {
 }
 
 #[test]
+fn small_quotas_are_counted_in_few_entries() {
+    let small = (0..300).map(|number| quota(&format!("{number}/*"), 2));
+    let small = small.map(|quota| CatalogItem::Quota(quota.prefix, quota.limit));
+    let shard = &mut Shard::restored(1, catalog_records(small), &[]);
+    assert_changed(limit(shard, "a*", 1, 1));
+
+    let mut entries = 0;
+    while shard.model.resident().quotas.first_uncounted().is_some() {
+        shard.entry(None, Command::Tick);
+        entries += 1;
+    }
+    assert_eq!(entries, 3, "an entry counts 128 empty quotas");
+}
+
+#[test]
 fn incorrect_quota_usage_is_detected() {
     let (shard, mut quotas) = (&mut Shard::new(), Quotas::default());
     assert!(fits(shard, &[set("b", "")]));
