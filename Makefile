@@ -29,9 +29,9 @@ timed = echo "=== $(1)"; start=$$(date +%s); { $(2); } && echo "$$(($$(date +%s)
 
 .NOTPARALLEL:
 .PHONY: help demo sql test sim test-system setup test-all engine golden check format spelling dependencies \
-  bench bench-peers bench-scale dist release package clients image book correctness sim-release \
-  bench-forum bench-pools bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling \
-  bench-analytics bench-sql bench-gateway bench-languages test-arm system-build system-tools guest-toolchain
+  bench bench-report bench-scale bench-soak bench-pools bench-gateway bench-languages \
+  dist release package clients image book correctness sim-release test-arm \
+  system-build system-tools guest-toolchain
 
 help:
 	@sed -n 's/^## \{0,1\}//p' Makefile
@@ -147,12 +147,7 @@ bench-languages: guest-toolchain
 	cargo build --release --locked --workspace --exclude aspen-sql --bin aspen --lib
 	python3 benches/suite languages $(if $(BASE),--base $(BASE)) $(ARGS)
 
-##   bench-forum  compare the reads of examples/forum with PostgreSQL
-bench-forum: guest-toolchain
-	cargo build --release --locked --workspace --exclude aspen-sql --bin aspen --lib
-	python3 benches/suite forum $(ARGS)
-
-##   bench-pools  compare with PostgreSQL at equal connections; BASE=REVISION compares too
+##   bench-pools  compare with PostgreSQL on real and emulated cores; BASE=REVISION compares too
 bench-pools: guest-toolchain
 	cargo build --release --locked --workspace --bin aspen --bin aspen-load
 	python3 benches/suite pools $(if $(BASE),--base $(BASE)) $(ARGS)
@@ -162,31 +157,17 @@ bench-gateway: guest-toolchain
 	cargo build --release --locked --workspace --bin aspen --bin aspen-load
 	python3 benches/suite gateway $(ARGS)
 
-##   bench-tpcc   compare with PostgreSQL on examples/tpcc, and write docs/tpcc.md
-##   bench-transfers  the same for cross-shard transfers, and docs/transfers.md
-##   bench-storage  measure a slow disk, restarts and memory, and write docs/storage.md
-##   bench-soak   run TPC-C for 30 minutes under a memory limit, and write docs/soak.md
-##   bench-growth measure the default shard count and a reshard, and write docs/growth.md
-##   bench-scaling  grow a cluster from 1 to 4 nodes, and write docs/scalability.md
-##   bench-analytics  measure imports and data frames, and write docs/analytics.md
-##   bench-sql    compare `aspen sql` with PostgreSQL on TPC-H, and write docs/tpch.md
-# The benchmarks that run TPC-C check its consistency conditions with SQL.
-bench-tpcc bench-soak bench-growth bench-scaling bench-sql: EXTRA = --bin aspen-sql
-bench-analytics: EXTRA = --bin aspen-sql --lib
-bench-tpcc bench-transfers bench-storage bench-soak bench-growth bench-scaling bench-analytics \
-  bench-sql: guest-toolchain
-	cargo build --release --locked --workspace --bin aspen --bin aspen-load $(EXTRA)
-	python3 benches/suite $(@:bench-%=%) --aspen target/release/aspen \
-		--load target/release/aspen-load --build "commit $$(release/commit), release profile" $(ARGS)
-
 ##
-## Release artifacts and published results (with link-time optimization):
-##   bench-peers  compare with etcd, Valkey and PostgreSQL, and write docs/performance.md
+## Published results, on a plain release build; these need root:
+##   bench-report  compare with PostgreSQL, etcd and Valkey, and write docs/performance.md
 ##   bench-scale  load 20 million keys, and write the results to docs/operations/sizing.md
-bench-peers bench-scale: guest-toolchain
-	release/build --bin aspen --bin aspen-load
+##   bench-soak   run TPC-C for 30 minutes under a memory limit, and write to the same page
+bench-report bench-scale bench-soak: guest-toolchain
+	cargo build --release --locked --workspace --bin aspen --bin aspen-load --bin aspen-sql
 	python3 benches/suite $(@:bench-%=%) $(ARGS)
 
+##
+## Release files, with link-time optimization:
 ##   dist         build target/dist/aspen and target/dist/aspen-sql
 dist: guest-toolchain
 	release/build --bin aspen --bin aspen-sql

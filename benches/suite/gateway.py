@@ -5,15 +5,14 @@ settings, and is reached by TCP on loopback.
 """
 
 import os
-import re
 import statistics
 from argparse import Namespace
 from collections import defaultdict
 
 import peers
+import pgbench
 import pools
-import stores
-from system import ROOT, free_ports, log, run
+from system import ROOT, log, run
 
 ACCOUNTS = 10_000
 CONNECTIONS = (1, 16, 64)
@@ -29,36 +28,21 @@ SCRIPTS = {
 SAMPLED = 0.2
 
 
-class Gateway(stores.Aspen):
+class Gateway(pgbench.Gateway):
     NAME = "Aspen gateway"
 
     def fill(self):
         super().fill()
-        [self.port] = free_ports(1)
-        listen = f"127.0.0.1:{self.port}"
-        words = ("gateway", "--connect", self.address(), "--listen", listen)
-        self.spawn("gateway", self.options.aspen, *words)
-        self.wait("the gateway", lambda: "ready" in self.output("gateway"))
+        self.start_gateway()
         # The names of the load generator's accounts have leading zeros, which pgbench cannot write.
-        calls = "".join(f"CALL bank.open('{number}', 1000000);\n" for number in range(ACCOUNTS))
-        psql = (self.options.peers / "psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-d", self.url())
-        run(*psql, input=calls, env=self.environment())
-
-    def environment(self):
-        return {"PGPASSWORD": self.address().read_text().strip()}
-
-    def url(self):
-        return f"postgresql://app@127.0.0.1:{self.port}"
+        self.sql("".join(f"CALL bank.open('{number}', 1000000);\n" for number in range(ACCOUNTS)))
 
 
-class Postgres(stores.Postgres):
+class Postgres(pgbench.Postgres):
     def fill(self):
         self.sql(f"INSERT INTO account SELECT generate_series(0, {ACCOUNTS - 1}), 1000000")
         self.sql("CREATE SCHEMA bank; ALTER PROCEDURE transfer SET SCHEMA bank")
         self.sql("VACUUM ANALYZE account")
-
-    def url(self):
-        return self.address()
 
 
 def compare(options, directory):
@@ -86,7 +70,7 @@ def compare(options, directory):
             log(f"round {number + 1} of {options.rounds}")
             for store, script, count in [*cases, (postgres, "ping", 1), (aspen, "query", 1)]:
                 pools.wait_until_idle(sides)
-                results[store.NAME, script, count].append(pgbench(store, script, count, directory))
+                results[store.NAME, script, count].append(measure(store, script, count))
             for operation in ("query", "transfer"):
                 pools.wait_until_idle(sides)
                 native = pools.measure(aspen, operation, 1, options.seconds, None)
@@ -94,28 +78,14 @@ def compare(options, directory):
     report(results)
 
 
-def pgbench(store, script, connections, directory):
-    """Runs a script with prepared statements. pgbench fails if any of them does."""
-    file = directory / "script.sql"
-    file.write_text(SCRIPTS[script])
-    threads = min(connections, len(os.sched_getaffinity(0)))
+def measure(store, script, connections):
+    """Adds the gateway's CPU time per transaction to the results of pgbench."""
     before = pools.thread_times(store)
-    printed = run(
-        store.options.peers / "pgbench", "--no-vacuum", "--protocol=prepared", "--file", file,
-        "--client", connections, "--jobs", threads, "--time", store.options.seconds,
-        "--log", "--log-prefix", directory / "latency", "--sampling-rate", SAMPLED,
-        store.url(), env=store.environment())
+    result = pgbench.measure(store, [SCRIPTS[script]], connections, SAMPLED)
     spent = pools.thread_times(store) - before
-
-    latencies = []
-    for samples in directory.glob("latency.*"):
-        latencies += [int(line.split()[2]) / 1e3 for line in samples.read_text().splitlines()]
-        samples.unlink()
-    percentiles = statistics.quantiles(latencies, n=100)
-    rate = float(re.search(r"tps = ([\d.]+)", printed)[1])
     own = sum(micros for (thread, _), micros in spent.items() if thread == gateway_thread(store))
-    cpu = own / (rate * store.options.seconds)
-    return dict(rate=rate, p50=percentiles[49], p99=percentiles[98], cpu=cpu)
+    cpu = own / (result["rate"] * store.options.seconds)
+    return dict(rate=result["rate"], p50=result["p50_ms"], p99=result["p99_ms"], cpu=cpu)
 
 
 def gateway_thread(store):

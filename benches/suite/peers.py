@@ -19,7 +19,9 @@ PATTERNS = {"lone": 0, "uniform": 0, "skewed": ZIPF, "connections": 0}
 
 
 def measure(options, directory):
-    install(options, directory)
+    log("building examples/bank")
+    options.bank = directory / "bank.wasm"
+    run(options.aspen, "build", ROOT / "examples/bank", "-o", options.bank)
     servers, runs, trials = {}, [], []
     for number in range(options.rounds):
         first = number % len(STORES)
@@ -40,22 +42,22 @@ def measure(options, directory):
                     # The audit of puts compares versions, which Valkey and PostgreSQL lack.
                     if kind.NAME == "Aspen":
                         store.audit("keys", "put")
-    return {
-        "rounds": options.rounds, "zipf": ZIPF, "servers": list(servers.values()), "runs": runs,
-        "trials": trials}
+    return {"zipf": ZIPF, "servers": list(servers.values()), "runs": runs, "trials": trials}
 
 
 def measure_cell(store, cell, number, trials):
     """Measures one workload in round `number`. The first round also selects the clients."""
     def load(in_flight, connections, share, seed):
         seconds = store.options.seconds
+        # A new connection's first requests open a session or prepare a plan.
+        warm_up = 1 if connections > 64 else seconds / 5
         given = {"in_flight": in_flight, "connections": connections, "seed": seed}
         return cell | given | store.load(
-            cell["operation"], zipf=PATTERNS[cell["pattern"]], warm_up=seconds / 5,
+            cell["operation"], zipf=PATTERNS[cell["pattern"]], warm_up=warm_up,
             seconds=seconds * share, **given)
 
     if cell["pattern"] == "lone":
-        result = load(1, 1, 1 / 3, number)
+        result = load(1, 1, 1 / 2, number)
     elif cell["pattern"] == "connections":
         result = load(256, 256, 1, 3000 + number)
     else:
@@ -84,11 +86,3 @@ def install_peers(options):
         build = ("build", "--release", "--locked", "--target-dir", ROOT / "target/peers")
         run("cargo", *build, cwd=ROOT / "benches/peers", stderr=None)
         options.peer_load = ROOT / "target/peers/release/peer-load"
-
-
-def install(options, directory):
-    install_peers(options)
-    if not options.bank:
-        log("building examples/bank")
-        options.bank = directory / "bank.wasm"
-        run(options.aspen, "build", ROOT / "examples/bank", "-o", options.bank)

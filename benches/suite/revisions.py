@@ -1,7 +1,7 @@
 """Measures the working tree, alone or in alternating rounds with another revision.
 
-Guarantees that both sides use the plain release profile, without LTO or PGO. Each side uses its own
-load generator and examples, because protocols and SDKs change between revisions.
+Guarantees that both sides use the plain release profile, without LTO. Each side uses its own load
+generator and examples, because protocols and SDKs change between revisions.
 """
 
 import contextlib

@@ -23,7 +23,8 @@ def measure(options, directory):
     needed, limit = options.keys * DISK_BYTES_PER_KEY, options.memory << 20
     if shutil.disk_usage(directory).free < needed:
         raise Failure(f"{options.data} needs {needed / 1e9:.0f} GB of free space; pass --data")
-    results = {"memory_limit": limit, "shards": options.shards, "small_keys": SMALL_KEYS}
+    results = dict(
+        memory_limit=limit, shards=options.shards, keys=options.keys, small_keys=SMALL_KEYS)
     with contextlib.ExitStack() as stack:
         cgroups = {it: stack.enter_context(Cgroup(options.cgroup, it, limit)) for it in range(1, 5)}
         with Aspen(directory / "small", options, 3, SMALL_KEYS) as cluster:
@@ -61,14 +62,19 @@ def exercise(cluster, put_seconds, state_bytes_min):
         settle()
     if (state := state_bytes(cluster)) < state_bytes_min:
         raise Failure(f"{state >> 20} MiB of data fits in memory; lower --memory or raise --keys")
+    # The first node starts as the leader of every shard, and each transfer begins a term.
+    cluster.wait("the leaders to be balanced", lambda: are_leaders_balanced(cluster))
     terms = total_terms(cluster)
     for operation, seconds in (("get", cluster.options.seconds / 18), ("put", put_seconds)):
         for pattern, zipf in (("skewed", ZIPF), ("uniform", 0)):
             name = f"{operation}, {pattern}"
             log(f"{cluster.keys:,} keys: {name}, for {seconds:.0f} s")
+            before = written_bytes(cluster)
             result = cluster.load(operation, zipf=zipf, seconds=seconds, seed=len(loads))
-            loads[name] = result | {"seconds": seconds}
+            written = round((written_bytes(cluster) - before) / (result["rate"] * seconds))
+            loads[name] = result | {"seconds": seconds, "written_bytes": written}
             log("  {rate:,}/s  p99 {p99_ms:.0f} ms  slowest {max_ms:.0f} ms".format(**result))
+            log(f"  node 1 wrote {written:,} bytes per operation")
     record_peak()
     charged = max(cluster.cgroups[node].usage() for node in cluster.processes)
     settle()
@@ -106,6 +112,17 @@ def exercise(cluster, put_seconds, state_bytes_min):
 def state_bytes(cluster):
     """Returns the size of one node's SQLite databases, without any logs or snapshots."""
     return sum(file.stat().st_size for file in cluster.directory.glob("1/shard-*/state-*.db"))
+
+
+def written_bytes(cluster):
+    """Returns the bytes that the first node has sent to the disk."""
+    return int(proc_field(f"{cluster.processes[1].pid}/io", "write_bytes"))
+
+
+def are_leaders_balanced(cluster):
+    leaders = {row["shard"]: row["leader"] for row in cluster.cli("status")}
+    counts = [list(leaders.values()).count(node) for node in cluster.processes]
+    return sum(counts) == cluster.shards and max(counts) - min(counts) <= 1
 
 
 def total_terms(cluster):

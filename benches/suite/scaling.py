@@ -7,15 +7,56 @@ acknowledged transactions.
 import contextlib
 import time
 from argparse import Namespace
+from concurrent.futures import ThreadPoolExecutor
 
 import tpcc
-from growth import Cluster
 from system import Cgroup, log
 
 NODES = (1, 2, 4)
 # The terminals per warehouse in the contended run. The others have one.
 CONTENTION = 8
 WARM_UP_SECONDS = 2
+# The load generator's default warm-up, which precedes its timeline.
+LOAD_WARM_UP_SECONDS = 1
+
+
+class Cluster(tpcc.Aspen):
+    @contextlib.contextmanager
+    def loaded(self, warehouses, terminals, mix="standard"):
+        """Runs a mix during the block. Yields a clock that indexes the timeline."""
+        stop = self.directory / "stop"
+        stop.unlink(missing_ok=True)
+        self.turns += 1
+        with ThreadPoolExecutor(1) as pool:
+            started = time.monotonic() + LOAD_WARM_UP_SECONDS
+            load = pool.submit(
+                self.load, "tpcc", mix=mix, warehouses=warehouses, seed=self.turns,
+                percent=self.options.percent, in_flight=terminals, seconds=86_400, stop_file=stop)
+            try:
+                time.sleep(LOAD_WARM_UP_SECONDS)
+                yield lambda: int(time.monotonic() - started)
+            finally:
+                stop.touch()
+            result = load.result()
+        # The last second is incomplete.
+        self.timeline = result["timeline"][:-1]
+        for name, function in result["functions"].items():
+            self.commits[name.removeprefix("remote-")] += function["commits"]
+
+    def period(self, start, end):
+        seconds = self.timeline[start:end]
+        rate = round(sum(it[0] for it in seconds) / len(seconds))
+        return dict(seconds=len(seconds), rate=rate, max_ms=max(it[1] for it in seconds))
+
+    def reshard(self, shards):
+        log(f"resharding to {shards}")
+        self.cli("cluster", "reshard", shards)
+        self.shards = shards
+
+
+def check_prerequisites(options):
+    with Cgroup(options.cgroup, 1, cores=1):
+        pass
 
 
 def measure(options, directory):
@@ -54,8 +95,7 @@ def measure(options, directory):
         for cgroup in cgroups.values():
             cgroup.lift()
         tpcc.audit(cluster)
-        return dict(quota=quota, warehouses=each, contention=CONTENTION, percent=options.percent,
-                    rows=rows, steps=steps, timeline=timeline)
+        return dict(contention=CONTENTION, rows=rows, steps=steps, timeline=timeline)
 
 
 def rate(cluster, mix, warehouses, terminals):

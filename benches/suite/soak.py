@@ -143,6 +143,7 @@ def measure(options, directory):
         cluster.check_running()
         cluster.record_peak()
         return dict(
+            seconds=options.seconds,
             warehouses=options.warehouses, shards=options.shards, terminals=CLIENTS[0], rows=rows,
             memory_limit=limit, state_bytes=[before, state_bytes(cluster)], periods=periods,
             peak_bytes=cluster.peak << 10, times=cluster.times, commits=cluster.commits.total())

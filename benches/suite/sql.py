@@ -10,14 +10,11 @@ import io
 import itertools
 import json
 import re
-import resource
 import sys
 import time
 from decimal import Decimal
 from pathlib import Path
 
-import pages
-import peers
 import tpcc
 from stores import expect
 from system import ROOT, Failure, log, run
@@ -143,7 +140,6 @@ class Postgres(tpcc.Postgres):
 
 
 def measure(options, directory):
-    peers.install_servers(options)
     texts = queries(options.scale)
     files = generate(options.scale, directory / "population")
     with (
@@ -164,11 +160,7 @@ def measure(options, directory):
         for number in range(options.rounds):
             log(f"round {number + 1} of {options.rounds}")
             run_round(results, texts)
-    measured = dict(
-        scale=options.scale, rounds=options.rounds, shards=aspen.shards,
-        stores=list(results.values()))
-    print(pages.tpch_table(measured))
-    return measured
+    return dict(stores=list(results.values()))
 
 
 def queries(scale):
@@ -243,11 +235,11 @@ def run_round(results, texts):
 
 def turn(store, text):
     """Returns the output of a query, its CPU time in client and server, and its elapsed time."""
-    before = server_seconds(store) + client_seconds()
+    before = server_seconds(store) + tpcc.client_seconds()
     started = time.monotonic()
     output = store.query(text)
     elapsed = time.monotonic() - started
-    cpu = server_seconds(store) + client_seconds() - before
+    cpu = server_seconds(store) + tpcc.client_seconds() - before
     return output, dict(cpu_ms=round(1000 * cpu, 1), elapsed_ms=round(1000 * elapsed, 1))
 
 
@@ -263,10 +255,6 @@ def server_seconds(store):
         if seconds == previous:
             break
     return seconds
-
-
-def client_seconds():
-    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
 
 def compare(aspen, postgres):

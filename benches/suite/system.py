@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+RELEASE = ROOT / "target/release"
 STARTED = time.monotonic()
 
 
@@ -161,10 +162,9 @@ def proc_field(file, name):
 
 def describe(options):
     """Returns what a reader needs to judge a run."""
-    client = options.aspen.with_name("aspen-sql") if options.command == "sql" else options.load
-    binaries = (options.aspen, client)
-    if not options.build and any(it.parent != ROOT / "target/dist" for it in binaries):
-        raise Failure('describe these binaries, for example --build "commit 1a2b3c4, dist profile"')
+    binaries = (options.aspen, options.load)
+    if not options.build and any(binary.parent != RELEASE for binary in binaries):
+        raise Failure('describe these binaries, for example --build "commit 1a2b3c4, LTO"')
     for binary in binaries:
         if not binary.exists():
             raise Failure(f"{binary} does not exist; run `make bench-{options.command}`")
@@ -173,7 +173,7 @@ def describe(options):
         raise Failure(f"{options.data} is in memory, where fsync is free; pass --data")
     return {
         "date": time.strftime("%Y-%m-%d", time.gmtime()),
-        "build": options.build or f"commit {run(ROOT / 'release/commit')}, dist profile",
+        "build": options.build or f"commit {run(ROOT / 'release/commit')}, release profile",
         "sha256": hashlib.sha256(options.aspen.read_bytes()).hexdigest(),
         "cpu": proc_field("cpuinfo", "model name") or os.uname().machine,
         "cores": len(os.sched_getaffinity(0)),
@@ -181,8 +181,6 @@ def describe(options):
         "filesystem": filesystem,
         "fsync_ms": fsync_ms(options.data),
         "load_average": round(os.getloadavg()[0], 1),
-        "keys": getattr(options, "keys", None),
-        "seconds": getattr(options, "seconds", None),
     }
 
 

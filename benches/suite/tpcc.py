@@ -1,41 +1,38 @@
-"""Compares Aspen with PostgreSQL on the workload derived from TPC-C (`examples/tpcc`).
+"""The workload derived from TPC-C (`examples/tpcc`), on Aspen and on PostgreSQL.
 
-Both stores are loaded once and then take turns; a turn starts when both are idle. A run fails unless
-the consistency conditions hold at its end, and the tables have exactly the acknowledged orders and
-payments.
+`audit` fails unless the consistency conditions hold, and the tables have exactly the acknowledged
+orders and payments.
 """
 
 import os
+import resource
 import signal
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import peers
 import stores
 from stores import expect
-from system import ROOT, Failure, log, run
+from system import ROOT, log, run
 
 EXAMPLE = ROOT / "examples/tpcc"
 TABLES = "warehouse district customer history new_order orders order_line item stock".split()
 
 
 class Aspen(stores.Aspen):
-    CLIENTS = [(16, 1), (64, 1), (256, 1)]
     # The source of the functions.
     example = EXAMPLE
 
     def populate(self, files):
-        """Starts and loads the store. Returns its version, its rows and their size on one node."""
+        """Starts and loads the store. Returns the cost of the import, and the size on one node."""
         version, _ = self.start(self.options.shards)
-        rows = self.import_tables(files)
-        self.flush()
+        self.upload(files)
+        imported = measure_import(self, files)
         self.stop(1, signal.SIGTERM)
         size = sum(it.stat().st_size for it in self.directory.glob("1/**/state*.db*"))
         self.start_node(1)
         self.wait("the restart", self.is_settled)
-        return version, rows, size
+        return imported | dict(version=version, bytes=size)
 
     def flush(self):
         def is_flushed():
@@ -65,27 +62,16 @@ class Aspen(stores.Aspen):
         output = run(self.options.aspen, "--connect", self.address(), "sql", "--csv", input=text)
         return output.partition("\n")[2]
 
-    def kill_leader(self):
-        """Kills and restarts the leader of the busiest shard."""
-        time.sleep(self.options.seconds / 3)
-        node = max(self.cli("status"), key=lambda row: row["applied"])["leader"]
-        log(f"killing node {node}")
-        self.stop(node, signal.SIGKILL)
-        time.sleep(self.options.seconds / 6)
-        self.start_node(node)
-
 
 class Postgres(stores.Postgres):
-    CLIENTS = [(4, 4), (8, 4), (8, 8), (16, 16), (32, 32)]
-
     def populate(self, files):
         version, _ = self.start()
         self.upload(files)
-        rows = self.copy(files)
+        imported = measure_import(self, files)
         self.sql("VACUUM ANALYZE")
         self.flush()
         size = self.sql("SELECT " + " + ".join(f"pg_total_relation_size('{it}')" for it in TABLES))
-        return version, rows, int(size)
+        return imported | dict(version=version, bytes=int(size))
 
     def upload(self, _):
         self.sql((ROOT / "benches/peers/tpcc.sql").read_text())
@@ -98,38 +84,16 @@ class Postgres(stores.Postgres):
         self.sql("CHECKPOINT")
 
 
-def measure(options, directory):
-    if options.kill and options.replicas < 3:
-        raise Failure("--kill requires --replicas 3")
-    peers.install_peers(options)
-    files = generate(options, directory)
-    with (
-        Aspen(directory / "aspen", options, options.replicas, 2) as aspen,
-        Postgres(directory / "postgres", options, options.replicas, 2) as postgres,
-    ):
-        results = {}
-        for store in (aspen, postgres):
-            log(f"loading {store.NAME}")
-            version, rows, size = store.populate(files)
-            log(f"  {rows:,} rows, {size / rows:.0f} bytes each")
-            results[store] = dict(store=store.NAME, version=version, rows=rows, bytes=size, runs=[])
-        for store, result in results.items():
-            result["trials"] = [turn(results, store, options.mix, it, 0.3) for it in store.CLIENTS]
-            result["clients"] = max(result["trials"], key=lambda it: it["rate"])["clients"]
-        for _ in range(options.rounds):
-            for mix, share in ((options.mix, 1), ("stock-level", 0.2)):
-                for store, result in results.items():
-                    result["runs"].append(turn(results, store, mix, result["clients"], share))
-        if options.kill:
-            with ThreadPoolExecutor() as pool:
-                killed = pool.submit(aspen.kill_leader)
-                drive(aspen, options.mix, results[aspen]["clients"], 1)
-                killed.result()
-        for store in results:
-            audit(store)
-    settings = ("warehouses", "percent", "replicas", "mix", "rounds")
-    measured = dict(shards=aspen.shards, stores=list(results.values()))
-    return {it: getattr(options, it) for it in settings} | measured
+def measure_import(store, files):
+    """Counts the CPU time of the clients and the servers until the rows are in the data files."""
+    wait_until_idle([store])
+    before = cpu_seconds(store) + client_seconds()
+    rows = store.copy(files)
+    # The commands that wait for the flush are not part of the import.
+    clients = client_seconds()
+    store.flush()
+    wait_until_idle([store])
+    return dict(rows=rows, cpu_seconds=round(cpu_seconds(store) + clients - before, 2))
 
 
 def generate(options, directory):
@@ -152,12 +116,13 @@ def turn(both, store, mix, clients, share):
     return result | dict(mix=mix, clients=clients, cpu_ms=cpu_ms)
 
 
-def drive(store, mix, clients, share):
+def drive(store, mix, clients, share, warm_up=1):
     options = store.options
     store.turns += 1
     result = store.load(
         "tpcc", mix=mix, warehouses=options.warehouses, percent=options.percent, seed=store.turns,
-        in_flight=clients[0], connections=clients[1], seconds=options.seconds * share)
+        in_flight=clients[0], connections=clients[1], seconds=options.seconds * share,
+        warm_up=warm_up)
     for name, function in result["functions"].items():
         store.commits[name.removeprefix("remote-")] += function["commits"]
     return result
@@ -190,6 +155,11 @@ def cpu_seconds(store):
         if servers & {int(stat.parent.name), int(fields[1])}:
             ticks += sum(map(int, fields[11:15]))
     return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def client_seconds():
+    """Returns the CPU time of the commands that this process has run to their end."""
+    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
 
 def wait_until_idle(all_stores):

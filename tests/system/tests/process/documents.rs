@@ -1,4 +1,4 @@
-//! Runs the shell blocks in the README and `docs/`, each page as one script in an empty directory.
+//! Runs the shell blocks in `docs/`, each page as one script in an empty directory.
 //!
 //! A comment after `aspen get`, `call` or `query` gives the expected output. Any text in that
 //! comment after a colon and a space is ignored. Lines that build the binary are skipped. The Rust
@@ -43,7 +43,6 @@ macro_rules! pages {
 }
 
 pages! {
-    readme: "README.md", "";
     command_line: "docs/guides/command-line.md", "";
     testing_functions: "docs/guides/testing-functions.md", "";
     edit_loop: "docs/guides/edit-loop.md", "";

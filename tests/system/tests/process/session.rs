@@ -1,4 +1,4 @@
-//! Tests the commands shown in the README, invalid input, creating a new function, and killed
+//! Tests the basic commands, invalid input, creating a new function, and killed
 //! processes.
 
 use std::path::Path;
@@ -21,7 +21,7 @@ fn ok(text: &str) -> (i32, String) {
 }
 
 #[test]
-fn process_readme_session_works() {
+fn process_basic_commands_work() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("cluster");
     let server = Server::start(&["dev", path(&dir), "--nodes", "3", "--shards", "8"]);
