@@ -13,7 +13,7 @@ use aspen_client::{
     QuotaLimit, ReadAt, Retention, ScanOptions, Snapshot, Val, WatchFrom, ttl,
 };
 use aspen_core::limits::QUOTAS_MAX;
-use aspen_core::placement::{PlacementChange, Reshard, ReshardPhase};
+use aspen_core::placement::{PlacementChange, Reshard, ReshardPhase, ShardRouter};
 use aspen_net::{Handler, Purpose};
 use aspen_node::{NodeHandler, Timing};
 use aspen_protocol::Request;
@@ -24,7 +24,7 @@ use aspen_tests::cluster::{Cluster, to_node};
 use aspen_tests::guests::component;
 use aspen_tests::tables::{self, INDEXES, ITEM, audit, execute, row, schema, shop};
 use futures::TryStreamExt;
-use futures::future::{join_all, try_join_all};
+use futures::future::{join, join_all, try_join_all};
 
 use crate::cluster::tenants::{tenant, until};
 
@@ -279,6 +279,57 @@ async fn reshard_waits_while_a_shard_would_exceed_its_share_of_a_quota() {
     until("the reshard ends", async || job(&client).await.phase == ReshardPhase::Done).await;
     let quota = client.admin().quotas().await.unwrap().remove(0);
     assert_eq!((quota.used.keys, quota.fullest_percent), (9, 100));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_just_before_the_pause_are_held_to_the_new_shares() {
+    let (cluster, client) = start(1).await;
+    let limit = Some(QuotaLimit { keys: None, bytes: Some(100) });
+    client.admin().set_quota(&"log/*".parse().unwrap(), limit).await.unwrap();
+    let router = ShardRouter::new(2).unwrap();
+    let mut keys = (0..).map(|number| format!("log/{number}"));
+    let key = keys.find(|key| router.shard(key.as_bytes()).get() == 1).unwrap();
+
+    // The key fits the quota but not half of it, so no switch may happen while it exists. Only some
+    // rounds create it between the last copy and the pause.
+    for _ in 0..12 {
+        let is_over = AtomicBool::new(false);
+        let write = async {
+            let mut lifetimes = vec![];
+            while !is_over.load(Relaxed) {
+                match client.transaction().put(&key, [0; 80]).commit().await {
+                    Ok(created) => {
+                        let deleted = client.transaction().delete(&key).commit().await.unwrap();
+                        lifetimes.push(created.revision..deleted.revision);
+                    }
+                    Err(error) => assert_eq!(error.kind(), ErrorKind::ResourceExhausted, "{error}"),
+                }
+            }
+            lifetimes
+        };
+        let grow = async {
+            client.admin().reshard(2).await.unwrap();
+            until("the reshard ends or waits", async || {
+                let job = job(&client).await;
+                !job.is_running() || job.problem.is_some()
+            })
+            .await;
+            // This fails if the job has switched.
+            let _ = client.admin().cancel_reshard().await;
+            until("the reshard ends", async || !job(&client).await.is_running()).await;
+            is_over.store(true, Relaxed);
+        };
+        let (lifetimes, ()) = join(write, grow).await;
+
+        if job(&client).await.has_switched() {
+            let switch = client.layouts().last().unwrap().revision;
+            assert_eq!(lifetimes.iter().find(|lifetime| lifetime.contains(&switch)), None);
+            reshard(&cluster, 1).await;
+            // This read makes the client learn the layout.
+            assert_eq!(all(&client).await, []);
+        }
+    }
     cluster.stop().await;
 }
 

@@ -140,8 +140,8 @@ impl Driver<'_> {
         };
         try_join_all(self.change.shards().map(count)).await?;
         self.copy().await?;
-        let check = |shard| self.ask(shard, ReshardRequest::CheckQuotas);
-        try_join_all(self.change.to.all().map(check)).await?;
+        // A job that waits for a quota must not pause the clients in every attempt.
+        self.check_quotas().await?;
         history.pauses += 1;
         let started = Instant::now();
         let limit = self.node.timing().allow(pause_max, 4 * OPERATION_ROUND_TRIPS);
@@ -212,6 +212,12 @@ impl Driver<'_> {
         Ok(false)
     }
 
+    /// Fails if a shard would exceed its share of a quota with the keys that it has received.
+    async fn check_quotas(&self) -> Result<(), ReshardError> {
+        let check = |shard| self.ask(shard, ReshardRequest::CheckQuotas);
+        try_join_all(self.change.to.all().map(check)).await.map(drop)
+    }
+
     /// Pauses all shards. Returns the revision and the time at which they can switch.
     async fn seal(&self, attempt: u32) -> Result<(Revision, Timestamp), ReshardError> {
         let seal = |shard| self.step(shard, ReshardStep::Seal { attempt });
@@ -223,6 +229,9 @@ impl Driver<'_> {
             _ => Err(ReshardError::Outdated),
         };
         let votes = try_join_all(self.change.shards().map(vote)).await?;
+        // A target has the last writes only once every source has voted.
+        self.check_quotas().await?;
+
         let revision = votes.iter().map(|it| it.0).max().unwrap_or_default();
         let times = votes.iter().map(|it| it.1);
         let time = if is_injected(Bug::EarlySwitchTime) { times.min() } else { times.max() };
