@@ -471,6 +471,35 @@ fn process_interrupted_backup_reports_what_it_keeps_and_when_it_starts_over() {
 }
 
 #[test]
+fn process_restore_keeps_all_keys_and_warns_of_a_shard_over_its_share_of_a_quota() {
+    let node = Node::start(1);
+    // One log entry counts fewer keys than a share allows, so the restore must wait for the count.
+    node.does("auth quota log/* --keys 9000");
+    node.with_client(async |client| {
+        for batch in 0..50 {
+            let keys = (0..100).map(|number| format!("log/{{one}}{batch}/{number}"));
+            let writes = keys.fold(TransactionBuilder::new(), |all, key| all.write(key, ""));
+            client.commit(writes.build().unwrap()).await.unwrap();
+        }
+    });
+    let [backup, data] = ["backup", "new"].map(|name| node.file(name));
+    node.ok(&["backup", &backup]);
+
+    let restore = ["backup", "restore", &backup, "--data", &data, "--shards", "2"];
+    let (code, _, errors) = run(Path::new(&data), &restore);
+    assert!(code == 0 && errors.contains("111% of its share of quota log/*"), "{errors}");
+    assert!(errors.contains("`aspen auth quota 'log/*'`"), "{errors}");
+
+    let _server = Server::start(&["node", "--data", &data]);
+    let data = Path::new(&data);
+    assert!(ok(data, &["auth", "quota"]).contains("5000 of 9000 keys"));
+    assert!(run(data, &["put", "log/{one}more", "1"]).2.contains("quota exceeded"));
+    ok(data, &["delete", "log/{one}0/0"]);
+    ok(data, &["auth", "quota", "log/*", "--keys", "10000"]);
+    ok(data, &["put", "log/{one}more", "1"]);
+}
+
+#[test]
 fn process_routing_and_live_queries_work_after_a_restore_under_a_quota() {
     let node = Node::start(3);
     let [shop, backup, data] = ["shop.wasm", "backup", "new"].map(|name| node.file(name));

@@ -118,6 +118,31 @@ pub fn check_key_limit(
     Ok(())
 }
 
+/// Names the quotas that do not fit the number of shards of a restored cluster.
+pub async fn warn_of_unfit_quotas(client: &Client) -> Result<(), Failure> {
+    let mut quotas = client.admin().quotas().await?;
+    while quotas.iter().any(|quota| !quota.is_counted) {
+        tokio_real::time::sleep(POLL_INTERVAL).await;
+        quotas = client.admin().quotas().await?;
+    }
+
+    let router = client.router();
+    for QuotaUsage { prefix, limit, fullest_percent, .. } in quotas {
+        let is_divided = router.range_shard(&prefix.prefix_range()).is_none();
+        if let Err(problem) = check_key_limit(&prefix, limit.keys, &router) {
+            eprintln!("aspen: warning: quota {problem}");
+        } else if is_divided && fullest_percent > 100 {
+            eprintln!(
+                "aspen: warning: all keys were restored, but a shard has {fullest_percent}% of its \
+                 share of quota {prefix} and accepts no more data there, while the others can \
+                 still fill theirs: delete keys, or raise the quota with `aspen auth quota \
+                 '{prefix}'`"
+            );
+        }
+    }
+    Ok(())
+}
+
 /// Prints a quota and its usage.
 pub fn show(quota: &QuotaUsage, as_json: bool) -> Result<(), Failure> {
     let QuotaUsage { prefix, limit, used, fullest_percent, is_counted } = quota;

@@ -10,7 +10,7 @@ use aspen_node::ShardedRaftNode;
 use clap::Args;
 use serde_json::json;
 
-use crate::commands::auth::quota::check_key_limit;
+use crate::commands::auth::quota::warn_of_unfit_quotas;
 use crate::commands::backup::{BACKUP_HELP, secret_keys};
 use crate::commands::common::backup_bar::Bar;
 use crate::commands::common::full_disk::unless_disk_fails;
@@ -105,10 +105,8 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
         };
         let restored = unless_disk_fails(node, work).await?;
         let client = node.client().await?;
-        for quota in client.admin().quotas().await?.iter().filter(|_| shards.is_some()) {
-            if let Err(problem) = check_key_limit(&quota.prefix, quota.limit.keys, &node.router()) {
-                eprintln!("aspen: warning: quota {problem}");
-            }
+        if shards.is_some() {
+            warn_of_unfit_quotas(&client).await?;
         }
         Ok::<_, Failure>((restored, client.tables().jobs().await?))
     };
