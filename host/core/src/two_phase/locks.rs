@@ -25,7 +25,10 @@ use crate::access::Ledger;
 use crate::codec::encoded_len;
 use crate::ids::{Owner, Timestamp, TxnId};
 use crate::key::{Key, KeyRange};
-use crate::limits::{DECISIONS_MAX, PREPARED_BYTES_MAX, PREPARED_MAX, TXN_AGE_MS_MAX};
+use crate::limits::{
+    DECISIONS_MAX, PREPARED_BYTES_MAX, PREPARED_MAX, TXN_AGE_MS_MAX, VALUE_BYTES_MAX,
+};
+use crate::placement::is_change_marker;
 use crate::transaction::{Operation, Read, Transact, WriteOp};
 use crate::two_phase::decision::Decision;
 use crate::two_phase::lock_set::LockSet;
@@ -42,6 +45,8 @@ pub struct Locks {
     prepares: Ledger,
     bytes: Ledger,
     leases: Ledger,
+    /// The number of locked change markers: one for each row written during a schema change.
+    markers: usize,
     decided: BTreeMap<TxnId, Decision>,
     /// The memory of `decided`.
     decided_bytes: usize,
@@ -86,6 +91,10 @@ impl PendingPrepare {
 
     fn leases(&self) -> usize {
         self.parts().iter().map(|part| part.transact.leases()).sum()
+    }
+
+    fn markers(&self) -> usize {
+        self.locks.writes.iter().filter(|key| is_change_marker(key.as_bytes())).count()
     }
 }
 
@@ -147,11 +156,13 @@ impl Locks {
         all.filter(|(txn, held)| txn.is_held_by_client() && held.owner == owner).count()
     }
 
-    /// Returns upper bounds on the number and the size of the prepared writes.
+    /// Returns upper bounds on the keys and bytes that the prepared writes add to a quota.
     pub fn size(&self) -> (u64, u64) {
         let parts = self.prepared.values().flat_map(|held| held.parts());
         let writes: usize = parts.map(|part| part.transact.operations().count()).sum();
-        (writes as u64, self.bytes.total() as u64)
+        // A row that is inserted again counts as the shadow that it left, which may be far larger.
+        let shadow_bytes = self.markers as u64 * VALUE_BYTES_MAX as u64;
+        (writes as u64, self.bytes.total() as u64 + shadow_bytes)
     }
 
     /// True if an attempt is within the resource share of its owner, once it has replaced the
@@ -272,6 +283,7 @@ impl Locks {
         self.prepares.remove(prepared.owner, 1);
         self.bytes.remove(prepared.owner, prepared.bytes());
         self.leases.remove(prepared.owner, prepared.leases());
+        self.markers -= prepared.markers();
         self.changed.insert(*txn);
         Some(prepared)
     }
@@ -333,6 +345,7 @@ impl Locks {
         self.prepares.add(prepared.owner, 1);
         self.bytes.add(prepared.owner, prepared.bytes());
         self.leases.add(prepared.owner, prepared.leases());
+        self.markers += prepared.markers();
         Arc::make_mut(&mut self.prepared).insert(txn, prepared);
     }
 

@@ -148,6 +148,26 @@ fn row_counts_as_its_shadow_if_that_is_larger() {
 }
 
 #[test]
+fn prepared_insert_reserves_the_shadow_of_a_deleted_row() {
+    let shard = &mut Shard::new();
+    limit(shard, "{a}*", 9, 10_000);
+    assert!(fits(shard, &[set("@table/t/new/{a}1", &"x".repeat(8_000))]));
+    assert_eq!(used(shard, "{a}"), (0, 0));
+
+    let txn = TxnId { started: Timestamp::new(1_000), coordinator: ShardId::new(1), nonce: 1 };
+    let insert = Transact::writes([set("@table/t/row/{a}1", "1"), set("@table/t/log/{a}1", "")]);
+    let prepare = Command::Prepare(Prepare::of(txn, Default::default(), insert));
+    assert!(matches!(shard.entry(None, prepare), Outcome::Prepared(_)));
+    assert!(!fits(shard, &[set("{a}other", &"x".repeat(3_000))]));
+    assert!(fits(shard, &[set("{a}other", &"x".repeat(1_000))]));
+
+    let finish = Finish { txn, prepare_id: None, branches: vec![Some(Branch::Then)], time: None };
+    shard.entry(None, Command::Finish(finish));
+    assert_eq!(used(shard, "{a}"), (2, 9_025));
+    assert_eq!(shard.model.resident().locks.size(), (0, 0));
+}
+
+#[test]
 fn quotas_of_the_catalog_are_bounded() {
     let others = (1..QUOTAS_MAX).map(|number| quota(&format!("{number}*"), 2));
     let others = others.map(|quota| CatalogItem::Quota(quota.prefix, quota.limit));
