@@ -405,6 +405,28 @@ async fn migration_is_held_to_the_quota_of_a_tag() {
 }
 
 #[tokio::test]
+async fn index_build_needs_no_space_in_the_quota_of_a_tag() {
+    let (cluster, client) = start(&[], 16).await;
+    // The stored rows lack this field, so encoding them again would make them larger.
+    let note = Field { default: Some("none".into()), ..Field::new("note", Type::String) };
+    let mut with_note = schema(1, &[]);
+    with_note.fields.push(note.clone());
+    upload(&client, &with_note).await.unwrap();
+    set_quota(&client, "{s1}/*", Some(0)).await;
+    let rows = stored(&client, "row/").await;
+    let quotas = client.admin().quotas().await.unwrap();
+
+    let mut indexed = schema(1, &INDEXES);
+    indexed.fields.push(note);
+    upload(&client, &indexed).await.unwrap();
+    assert_eq!(stored(&client, "row/").await, rows);
+    assert_eq!(stored(&client, "new/").await, []);
+    assert_eq!(client.admin().quotas().await.unwrap(), quotas);
+    assert!(client.tables().check(ITEM, false).await.unwrap().problems.is_empty());
+    cluster.stop().await;
+}
+
+#[tokio::test]
 async fn denial_names_the_part_of_the_table_and_the_missing_permission() {
     let (cluster, admin) = start(&["by_code"], 8).await;
     let own = ["read:@table/item/{s1}*", "write:@table/item/{s1}*"];

@@ -98,6 +98,12 @@ impl CopyRows<'_> {
     fn copy(&self, batch: &mut Batch, key: &[u8], row: Option<&Row<'_>>) -> Result<(), TableError> {
         batch.validate(key);
         shadow::copy(batch, self.target, key, row)?;
+        // An index build does not replace the rows, so it must not count against a tag's quota.
+        // An encoded shadow could be larger than its row: it has a later epoch, and all defaults.
+        if self.target.version == self.table.version {
+            let stored = batch.get(key)?;
+            batch.write(&sibling(&self.table.name, SHADOWS, key), stored.as_deref())?;
+        }
         if self.removes_markers {
             batch.write(&sibling(&self.table.name, MARKERS, key), None)?;
         }
