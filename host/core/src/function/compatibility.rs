@@ -44,6 +44,10 @@ impl Diff<'_> {
                 let place = format!("{place}: parameter {}", new.name);
                 self.value(&place, Some(&old.ty), Some(&new.ty), Direction::Argument);
             }
+            for (path, precision, scale) in new.narrowed_digits(old) {
+                let narrowed = format!("was narrowed to decimal({precision}, {scale})");
+                self.lines.push(format!("{place}: parameter {path} {narrowed}"));
+            }
         } else {
             let old = members(&old.params);
             self.members(&place, "parameter", &old, &members(&new.params), Direction::Argument);
@@ -200,6 +204,21 @@ mod tests {
         assert_eq!(changes(&[("a", Type::U8)]), ["function sell: parameter b was removed"]);
         let empty = Manifest { functions: vec![], ..before.clone() };
         assert_eq!(empty.breaking_changes(&before), ["function sell was removed"]);
+    }
+
+    #[test]
+    fn renamed_parameter_may_not_lose_digits() {
+        let with = |name: &str, digits| {
+            let mut manifest = manifest(&[(name, Type::Decimal)], Type::Bool);
+            manifest.functions[0].digits.insert(name.into(), digits);
+            manifest
+        };
+        let before = with("price", (12, 2));
+        assert_eq!(with("cost", (14, 4)).breaking_changes(&before), [""; 0]);
+        assert_eq!(
+            with("cost", (12, 4)).breaking_changes(&before),
+            ["function sell: parameter cost was narrowed to decimal(12, 4)"]
+        );
     }
 
     #[test]

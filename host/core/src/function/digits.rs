@@ -38,11 +38,8 @@ impl FunctionSignature {
         let labels = path.split('.').map(|label| label.trim_start_matches('%'));
         let names = Vec::from_iter(labels.map(unescape_case));
         let param = self.params.iter().find(|param| param.name == names[0]);
-        let mut ty = param.map(|param| &param.ty);
-        for name in &names[1..] {
-            ty = ty.and_then(|ty| member(ty, name));
-        }
-        if ty.map(innermost) != Some(&Type::Decimal) {
+        let members = names[1..].iter().map(|name| &**name);
+        if !param.is_some_and(|param| is_decimal(&param.ty, members)) {
             return Err("@digits must name a decimal in its parameters");
         }
         self.digits.insert(names.join("."), (precision, scale));
@@ -63,6 +60,43 @@ impl FunctionSignature {
         }
         Ok(())
     }
+
+    /// Returns the path, precision and scale of each declaration that refuses a number that
+    /// `before` accepted. Parameters correspond by position.
+    pub(super) fn narrowed_digits(&self, before: &FunctionSignature) -> Vec<(&str, u8, u8)> {
+        let mut narrowed = vec![];
+        for (new, old) in self.params.iter().zip(&before.params) {
+            for (path, &(precision, scale)) in &self.digits {
+                let Some(members) = path.strip_prefix(&new.name) else { continue };
+                if !members.is_empty() && !members.starts_with('.') {
+                    continue;
+                }
+                let is_narrower = match before.digits.get(&format!("{}{members}", old.name)) {
+                    Some(&(old_precision, old_scale)) => {
+                        let old_whole = old_precision.saturating_sub(old_scale);
+                        scale < old_scale || precision.saturating_sub(scale) < old_whole
+                    }
+                    // A case that the earlier type lacked has no earlier numbers.
+                    None => is_decimal(&old.ty, members.split('.').skip(1)),
+                };
+                if is_narrower {
+                    narrowed.push((path.as_str(), precision, scale));
+                }
+            }
+        }
+        narrowed
+    }
+}
+
+/// Returns true if the names select a decimal in `ty`.
+fn is_decimal<'a>(mut ty: &Type, names: impl Iterator<Item = &'a str>) -> bool {
+    for name in names {
+        match member(ty, name) {
+            Some(inner) => ty = inner,
+            None => return false,
+        }
+    }
+    *innermost(ty) == Type::Decimal
 }
 
 /// Returns the type inside any options and lists.
@@ -170,6 +204,27 @@ mod tests {
             let checked = signature.check_digits(&[Val::List(vec![case])]);
             assert_eq!(checked.is_ok(), is_valid, "{number}");
         }
+    }
+
+    #[test]
+    fn fewer_digits_break_callers_and_timers() {
+        let with = |precision, scale| {
+            let mut signature = signature();
+            signature.declare_digits(["x.utf8-x41.1", precision, scale]).unwrap();
+            signature
+        };
+        let before = with("4", "2");
+        for (after, is_narrower) in [
+            (with("4", "2"), false),
+            (with("6", "3"), false),
+            (signature(), false),
+            (with("4", "3"), true),
+            (with("9", "1"), true),
+        ] {
+            assert_eq!(after.narrowed_digits(&before).len(), usize::from(is_narrower));
+            assert_eq!(after.accepts_timers_of(&before), !is_narrower);
+        }
+        assert_eq!(before.narrowed_digits(&signature()), [("x.A.1", 4, 2)]);
     }
 
     #[test]

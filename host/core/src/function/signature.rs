@@ -63,6 +63,7 @@ impl FunctionSignature {
     /// True if every timer that was set for `other` can call this function with the same meaning.
     pub fn accepts_timers_of(&self, other: &FunctionSignature) -> bool {
         accepts_fields(&self.params, &other.params)
+            && self.narrowed_digits(other).is_empty()
             && self.routing.cross_shard >= other.routing.cross_shard
             && self.routing.keeps_keys_of(&other.routing)
     }

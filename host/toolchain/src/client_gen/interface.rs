@@ -30,7 +30,7 @@ impl Interface {
             let result = function.result.clone().map(Shape::Leaf);
             module.add_function(&function.name, None, params.collect(), result);
         }
-        module.set_routing(&manifest.functions);
+        module.set_directives(&manifest.functions);
         Ok(Interface(module))
     }
 
@@ -59,7 +59,12 @@ impl Interface {
         let result = result.as_ref().map(|shape| format!(" -> {}", self.name(Some(shape))));
         let params = self.list("parameter", params);
         let result = result.unwrap_or_default();
-        let directives = self.0.signature(function).directives();
+        let signature = self.0.signature(function);
+        let mut directives = signature.directives();
+        for (path, (precision, scale)) in &signature.digits {
+            directives += &format!(" @digits {path} {precision} {scale}");
+        }
+        let directives = directives.trim_start();
         let comment = if directives.is_empty() { "" } else { "  // " };
         format!("{name}: func({params}){result}{comment}{directives}")
     }
@@ -102,6 +107,16 @@ mod tests {
     const SHOP: &str = "record item { id: u32, note: string }
         export add: func(new: item) -> result<_, string>;
         export all: func() -> list<item>;";
+
+    #[test]
+    fn digits_are_shown_with_the_other_directives() {
+        let world = "record decimal { decimal-text: string }
+            /// @read-only @digits amount 12 2
+            export gross: func(amount: decimal);";
+        let lines = interface(world).lines();
+        let want = "gross: func(amount: decimal)  // @read-only @digits amount 12 2";
+        assert_eq!(lines.last().unwrap(), want);
+    }
 
     #[test]
     fn named_type_is_defined_once() {

@@ -89,6 +89,8 @@ pub(super) struct Function {
     pub(super) params: Vec<Part>,
     pub(super) result: Option<Shape>,
     pub(super) routing: Routing,
+    /// See [`FunctionSignature::digits`].
+    pub(super) digits: BTreeMap<String, (u8, u8)>,
 }
 
 impl Definition {
@@ -202,14 +204,17 @@ impl Module {
     ) {
         let rust = snake(wit, names::METHODS);
         let routing = Routing::default();
-        self.functions.push(Function { wit: wit.into(), rust, docs, params, result, routing });
+        let wit = wit.into();
+        let digits = BTreeMap::new();
+        self.functions.push(Function { wit, rust, docs, params, result, routing, digits });
     }
 
-    /// Copies the routing of the functions that have been added from their signatures.
-    pub(super) fn set_routing(&mut self, signatures: &[FunctionSignature]) {
+    /// Copies the directives of the functions that have been added from their signatures.
+    pub(super) fn set_directives(&mut self, signatures: &[FunctionSignature]) {
         for function in &mut self.functions {
             if let Some(signature) = signatures.iter().find(|it| it.name == function.wit) {
                 function.routing = signature.routing.clone();
+                function.digits = signature.digits.clone();
             }
         }
     }
@@ -278,8 +283,7 @@ impl Module {
         FunctionSignature {
             name: function.wit.clone(),
             routing: function.routing.clone(),
-            // Only nodes check them.
-            digits: Default::default(),
+            digits: function.digits.clone(),
             params: self.fields(&function.params),
             result: function.result.as_ref().map(|shape| self.ty(shape)),
         }

@@ -25,7 +25,7 @@ pub(super) fn from_manifest(manifest: &Manifest, name: &str) -> Result<Module, C
         let result = result.map(|ty| reader.shape(ty, &function.name)).transpose()?;
         reader.module.add_function(&function.name, None, params, result);
     }
-    reader.module.set_routing(&manifest.functions);
+    reader.module.set_directives(&manifest.functions);
     Ok(reader.module)
 }
 

@@ -68,7 +68,7 @@ pub(super) fn from_component(
     let exports = &mut resolve.worlds[world].exports;
     exports.retain(|_, item| !matches!(item, WorldItem::Interface { .. }));
     let mut module = read(&resolve, &resolve.worlds[world], module)?;
-    module.set_routing(&manifest.functions);
+    module.set_directives(&manifest.functions);
     Ok(module)
 }
 
@@ -150,6 +150,7 @@ impl Reader<'_> {
         let mut signature = self.module.signature(&self.module.functions[at]);
         signature.declare(&directives.join(" ")).or_else(|reason| self.unsupported(reason))?;
         self.module.functions[at].routing = signature.routing;
+        self.module.functions[at].digits = signature.digits;
         Ok(())
     }
 

@@ -357,10 +357,14 @@ pub async fn describe(client: &Client, options: &Describe) -> Result<(), Failure
                     .map(|field| json!({ "name": field.name, "type": field.ty.to_string() }))
                     .collect();
                 let result = function.result.as_ref().map(ToString::to_string);
+                let mut digits = json!({});
+                for (path, (precision, scale)) in &function.digits {
+                    digits[path] = json!({ "precision": precision, "scale": scale });
+                }
                 json!({
                     "name": function.name, "params": params, "result": result,
                     "tag": function.tag_name(), "read_only": function.routing.read_only,
-                    "cross_shard": function.routing.cross_shard,
+                    "cross_shard": function.routing.cross_shard, "digits": digits,
                 })
             })
             .collect();
