@@ -14,7 +14,7 @@ use crate::commands::common::names;
 use crate::commands::common::serving::{exit_on_signal_if_blocked, stop_signal};
 use crate::commands::common::values::{at, duration, key};
 use crate::failure::Failure;
-use crate::print::{print_json, print_line, try_print};
+use crate::print::{output_closed, print_json, print_line, try_print};
 use crate::rows::Rows;
 
 const ARGUMENTS_HELP: &str = r#"Arguments and results:
@@ -162,6 +162,7 @@ pub async fn follow(
     let mut results = Invocation { cross_shard: *cross_shard, ..call }.subscribe(client);
     exit_on_signal_if_blocked();
     let mut end = pin!(tokio_real::time::timeout(timeout.unwrap_or(Duration::MAX), stop_signal()));
+    let mut closed = pin!(output_closed());
     let mut has_result = false;
     loop {
         let result = tokio_real::select! {
@@ -171,6 +172,7 @@ pub async fn follow(
                 let failure = Failure::other("the query returned no result within --timeout");
                 return if is_empty { Err(failure) } else { Ok(()) };
             }
+            () = &mut closed => return Ok(()),
             result = results.recv() => result,
         };
         match result {

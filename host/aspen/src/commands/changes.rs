@@ -142,6 +142,7 @@ pub async fn watch(
         return tokio_real::select! {
             printed = watch_cuts(client, cuts, options) => printed,
             _ = end() => Ok(()),
+            () = output_closed() => Ok(()),
         };
     }
     let mut watch = client.watch(range, wanted).await?;

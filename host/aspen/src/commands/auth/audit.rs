@@ -11,7 +11,7 @@ use tokio_real::time::timeout;
 
 use crate::commands::common::values::past;
 use crate::failure::Failure;
-use crate::print::{time, try_print};
+use crate::print::{output_closed, time, try_print};
 
 const AUDIT_HELP: &str = "\
 Event kinds:
@@ -86,7 +86,10 @@ pub async fn run(client: &Client, options: &Audit) -> Result<(), Failure> {
         if !try_print(lines.collect::<String>().as_bytes())? || !options.follow {
             return Ok(());
         }
-        tokio_real::time::sleep(POLL_INTERVAL).await;
+        tokio_real::select! {
+            () = tokio_real::time::sleep(POLL_INTERVAL) => {}
+            () = output_closed() => return Ok(()),
+        }
     }
 }
 

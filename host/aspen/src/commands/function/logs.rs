@@ -14,7 +14,9 @@ use serde_json::{Value as Json, json};
 
 use crate::commands::common::names;
 use crate::failure::Failure;
-use crate::print::{Table, key_name, print_json, print_line, time as print_time, try_print};
+use crate::print::{
+    Table, key_name, output_closed, print_json, print_line, time as print_time, try_print,
+};
 
 /// The number of contended keys shown for each function, except in JSON.
 const HOT_KEYS_SHOWN: usize = 3;
@@ -75,7 +77,10 @@ pub async fn logs(client: &Client, options: &Logs) -> Result<(), Failure> {
             return Ok(());
         }
         most = usize::MAX;
-        tokio_real::time::sleep(POLL_INTERVAL).await;
+        tokio_real::select! {
+            () = tokio_real::time::sleep(POLL_INTERVAL) => {}
+            () = output_closed() => return Ok(()),
+        }
     }
 }
 
