@@ -29,5 +29,6 @@ pub use share::{Ledger, Tenant, is_within_share, share_of};
 pub use signature::Signature;
 pub(crate) use table_scope::maintains_global_entry;
 pub use table_scope::{
-    KeyAccess, any_covers, covers, describe_table_keys, is_global_entry, table_tag,
+    KeyAccess, any_covers, covers, describe_table_keys, is_global_entry, is_table_schema,
+    table_pattern,
 };

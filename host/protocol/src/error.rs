@@ -4,9 +4,9 @@
 
 use std::fmt;
 
-use aspen_core::access::{Permission, describe_table_keys, table_tag};
+use aspen_core::access::{Permission, describe_table_keys, is_table_schema, table_pattern};
 use aspen_core::ids::{LayoutId, Name, NodeId, Revision, ShardId, Timestamp};
-use aspen_core::key::{Key, escape};
+use aspen_core::key::Key;
 use aspen_core::placement::{TABLE_PREFIX, table_name};
 use aspen_core::refusal::Refusal;
 use serde::{Deserialize, Serialize};
@@ -139,13 +139,13 @@ impl fmt::Display for ErrorReply {
                 if let Some(table) = table_name(keys.begin()) =>
             {
                 let part = describe_table_keys(table, keys);
-                let tag = table_tag(keys).map(escape).unwrap_or_default().replace('*', r"\x2a");
+                let pattern = table_pattern(table, keys);
                 write!(
                     f,
                     "access denied: cannot read {part}; this request requires the permission \
-                     read:{TABLE_PREFIX}{table}/{tag}*"
+                     read:{pattern}"
                 )?;
-                if keys.begin().ends_with(b"/schema/") {
+                if is_table_schema(keys) {
                     write!(f, ", or the same on one tag")?;
                 }
                 Ok(())

@@ -19,7 +19,7 @@
 //! orders the rows of all tags, so only a pattern with all rows covers its ranges: `@table/memo/*`
 //! or `@table/memo/row/*`. The key layout is that of `aspen_tables::layout`.
 
-use crate::key::{Pattern, escape, split_table_key};
+use crate::key::{Pattern, TABLE_PREFIX, escape, split_table_key};
 
 /// The parts of a table in which the tag follows the name of the part.
 const TAGGED_PARTS: [&[u8]; 4] = [b"row/", b"new/", b"log/", b"sequence/"];
@@ -64,11 +64,22 @@ pub(crate) fn maintains_global_entry(scope: &[Pattern], key: &[u8]) -> bool {
 }
 
 /// Returns the tag, with its braces, whose permission would cover `keys` of a table.
-pub fn table_tag(keys: &Pattern) -> Option<&[u8]> {
+fn table_tag(keys: &Pattern) -> Option<&[u8]> {
     let (_, rest) = split_table_key(keys.begin())?;
     let tag = without_order(from_tag(&rest[1..])?)?;
     let end = tag.iter().position(|byte| *byte == b'}')?;
     Some(&tag[..=end])
+}
+
+/// Returns the pattern, as an operator types it, that covers `keys` of `table` with the fewest tags.
+pub fn table_pattern(table: &str, keys: &Pattern) -> String {
+    let tag = table_tag(keys).map(escape).unwrap_or_default().replace('*', r"\x2a");
+    format!("{TABLE_PREFIX}{table}/{tag}*")
+}
+
+/// Returns true if `keys` belong to a table's schema, which a permission on any tag covers.
+pub fn is_table_schema(keys: &Pattern) -> bool {
+    split_table_key(keys.begin()).is_some_and(|(_, rest)| rest.starts_with(b"/schema/"))
 }
 
 /// Describes which part of `table` these keys are, for an error.
@@ -76,10 +87,10 @@ pub fn describe_table_keys(table: &str, keys: &Pattern) -> String {
     if let Some(tag) = table_tag(keys) {
         return format!("the rows of table {table} with the tag {}", escape(tag));
     }
-    let rest = split_table_key(keys.begin()).map_or(&[][..], |(_, rest)| &rest[1..]);
-    if rest.starts_with(b"schema/") {
+    if is_table_schema(keys) {
         return format!("the schema of table {table}");
     }
+    let rest = split_table_key(keys.begin()).map_or(&[][..], |(_, rest)| &rest[1..]);
     let rest = rest.strip_prefix(b"copy/").and_then(after_slash).unwrap_or(rest);
     let index = rest.strip_prefix(b"index/");
     match index.and_then(|index| index.get(..index.iter().position(|byte| *byte == b'/')?)) {
@@ -188,6 +199,16 @@ mod tests {
     fn allows(held: &str, wanted: &str, access: KeyAccess) -> bool {
         let held = format!("@table/memo/{held}").parse().unwrap();
         covers(&held, &format!("@table/{wanted}").parse().unwrap(), access)
+    }
+
+    #[test]
+    fn suggested_pattern_is_valid_and_covers_the_keys() {
+        for key in [r"row/{a\x2a}1", r"row/{\xff}1", "schema/{0}", "index/newest/2/*"] {
+            let keys: Pattern = format!("@table/memo/{key}").parse().unwrap();
+            let suggested = table_pattern("memo", &keys).parse().unwrap();
+            assert!(covers(&suggested, &keys, KeyAccess::Read), "{key}");
+            assert_eq!(is_table_schema(&keys), key.starts_with("schema/"));
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{describe_table_keys, table_tag};
+use crate::access::{describe_table_keys, table_pattern};
 use crate::key::Pattern;
 use crate::limits::{
     CALL_COMMIT_BYTES_MAX, CALL_READ_BYTES_MAX, CALL_READ_KEYS_BYTES_MAX, CALL_READS_MAX,
@@ -164,11 +164,11 @@ impl fmt::Display for GuestFault {
             Self::Trap => write!(f, "trapped"),
             Self::OutOfScope { keys } if let Some(table) = table_name(keys.begin()) => {
                 let part = describe_table_keys(table, keys);
-                let tag = table_tag(keys).map(String::from_utf8_lossy).unwrap_or_default();
+                let pattern = table_pattern(table, keys);
                 write!(
                     f,
-                    "accessed {part}, outside its key scope: to allow that, add \
-                     {TABLE_PREFIX}{table}/{tag}* with `aspen auth scope`"
+                    "accessed {part}, outside its key scope: to allow that, add {pattern} with \
+                     `aspen auth scope`"
                 )
             }
             Self::OutOfScope { keys } => {
