@@ -77,12 +77,10 @@ pub fn read_table(
         ));
     };
     let catalog = dump.catalog();
-    let is_wanted = |member: &Name| catalog.ancestry(member).contains(&&name);
-    check_complete(catalog, &sources, is_wanted)?;
+    check_complete(catalog, &sources, |member| catalog.ancestry(member).contains(&&name))?;
 
     let sources = Vec::from_iter(sources.iter().map(Name::to_string));
     let mut notes = vec![format!("read the rows of {}", sources.join(", "))];
-    notes.extend(lacking_partitions(catalog, is_wanted));
     if !catalog.tables.contains_key(&name) {
         notes.push(format!(
             "the dump does not define {name}, so any partitions and inheriting tables were not \
@@ -144,11 +142,10 @@ pub fn read_all_tables(
     }
     let catalog = dump.catalog();
     router.check_complete(catalog, &sources)?;
-    let mut notes = lacking_partitions(catalog, |name| !router.is_excluded(catalog, name));
     if catalog.omitted.contains_key("large objects") {
-        notes.push("the dump has large objects, which were not imported".into());
+        return Ok(vec!["the dump has large objects, which were not imported".into()]);
     }
-    Ok(notes)
+    Ok(vec![])
 }
 
 const NO_ROWS: &str = "the dump has no rows; run pg_dump without --schema-only";
@@ -228,17 +225,19 @@ fn missing_tables(names: &[&Name]) -> String {
 }
 
 /// Checks that a dump has had a block for each wanted table that stores rows. It has none if the
-/// table's data was excluded.
+/// table's data was excluded, or if only the parent of a partitioned table was dumped.
 fn check_complete(
     catalog: &Catalog,
     sources: &BTreeSet<Name>,
     is_wanted: impl Fn(&Name) -> bool,
 ) -> Result<(), String> {
+    let parents = BTreeSet::from_iter(catalog.tables.values().flat_map(|table| &table.parents));
     let mut missing = vec![];
     for (name, table) in &catalog.tables {
+        let has_only_partitions = table.is_partitioned && parents.contains(name);
         // A foreign table matters only as a part of another.
         let is_elsewhere = table.is_foreign && table.parents.is_empty();
-        if !sources.contains(name) && !table.is_partitioned && !is_elsewhere && is_wanted(name) {
+        if !sources.contains(name) && !has_only_partitions && !is_elsewhere && is_wanted(name) {
             missing.push(name.to_string());
         }
     }
@@ -246,25 +245,10 @@ fn check_complete(
         return Ok(());
     }
     Err(format!(
-        "the dump defines {}, but lacks the rows; dump all data and partitions",
+        "the dump defines {}, but lacks the rows; dump all data, and partitions with \
+         --table-and-children",
         missing.join(", ")
     ))
-}
-
-/// Returns a note for each wanted table that is partitioned and has no partitions. It is usually
-/// empty, but a dump of only the parent looks the same.
-fn lacking_partitions(catalog: &Catalog, is_wanted: impl Fn(&Name) -> bool) -> Vec<String> {
-    let parents = BTreeSet::from_iter(catalog.tables.values().flat_map(|table| &table.parents));
-    let mut notes = vec![];
-    for (name, table) in &catalog.tables {
-        if table.is_partitioned && !parents.contains(name) && is_wanted(name) {
-            notes.push(format!(
-                "{name} has no partitions in the dump, and so no rows; if it has some in \
-                 PostgreSQL, run pg_dump with --table-and-children instead of --table"
-            ));
-        }
-    }
-    notes
 }
 
 impl Target {

@@ -287,7 +287,7 @@ fn process_import_of_a_dump_never_succeeds_with_rows_missing() {
     let parent = "CREATE TABLE public.log (id integer) PARTITION BY LIST (id);";
     create(&node, "log", "id u32", &["id"], json!([]));
     let line = import(&format!("{staff}; {parent}\n{rows}"));
-    node.warns(&format!("{line} --dry-run"), "public.log has no partitions in the dump");
+    node.fails(&line, 2, "the dump defines public.log, but lacks the rows");
     let totals = r#"{"rejected":0,"tables":{"staff":{"rejected":0,"written":1}},"written":1}"#;
     assert_eq!(node.does(&format!("{line} --exclude-table log --json")), totals);
 }
