@@ -16,6 +16,7 @@ use aspen_core::entry::{Outcome, QueryReply};
 use aspen_core::function::{CallEndKind, CallRecord, FunctionStatistics, GuestFault};
 use aspen_core::ids::{Caller, ComponentRef, Owner};
 use aspen_core::key::{Key, KeyRange, Pattern};
+use aspen_core::placement::Reshard;
 use aspen_core::refusal::Refusal;
 use aspen_core::state::{Job, JobFailure, Quota, Timer, TimerId};
 
@@ -85,6 +86,13 @@ impl<'a> Redactor<'a> {
             }
             Response::ReplayedCall(both) => {
                 [&mut both.was, &mut both.now].into_iter().for_each(|it| self.query(it))
+            }
+            // The problem of a reshard may name another tenant's quota.
+            Response::Cluster(cluster) if !grant.allows(&Permission::Observe) => {
+                if let Some(Reshard { problem: Some(problem), .. }) = &mut cluster.placement.reshard
+                {
+                    *problem = HIDDEN.into();
+                }
             }
             // A client that was authorized to send the request may see these responses in full.
             Response::Records { .. } | Response::Page(_) | Response::Changes(_) => {}

@@ -17,6 +17,7 @@ use aspen_core::placement::{PlacementChange, Reshard, ReshardPhase, ShardRouter}
 use aspen_net::{Handler, Purpose};
 use aspen_node::{NodeHandler, Timing};
 use aspen_protocol::Request;
+use aspen_protocol::redact::HIDDEN;
 use aspen_tables::guest::Operation::{Insert, NextId};
 use aspen_tables::schema::Schema;
 use aspen_tables::value::Value;
@@ -274,11 +275,32 @@ async fn reshard_waits_while_a_shard_would_exceed_its_share_of_a_quota() {
     let problem = job(&client).await.problem.unwrap();
     assert!(problem.contains("8 keys under log/*") && problem.contains("least 16 "), "{problem}");
     client.put("log/{one}more", "1").await.unwrap();
+    let other = tenant(&cluster, &client, "other", &["read:other/*"]).await.client;
+    let seen = other.admin().cluster().await.unwrap().placement.reshard.unwrap();
+    assert_eq!(seen.problem.unwrap(), HIDDEN);
 
     client.admin().set_quota(&prefix, limit(18)).await.unwrap();
     until("the reshard ends", async || job(&client).await.phase == ReshardPhase::Done).await;
     let quota = client.admin().quotas().await.unwrap().remove(0);
     assert_eq!((quota.used.keys, quota.fullest_percent), (9, 100));
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn limit_that_a_waiting_reshard_asks_for_is_enough_for_every_shard() {
+    let (cluster, client) = start(2).await;
+    let prefix = "log/*".parse().unwrap();
+    let limit = |keys| Some(QuotaLimit { keys: Some(keys), bytes: None });
+    fill(&client, "log/", 40).await;
+    client.admin().set_quota(&prefix, limit(10)).await.unwrap();
+
+    client.admin().reshard(5).await.unwrap();
+    until("the reshard waits", async || job(&client).await.problem.is_some()).await;
+    let problem = job(&client).await.problem.unwrap();
+    let (_, advice) = problem.split_once("at least ").unwrap();
+    let (enough, _) = advice.split_once(' ').unwrap();
+    client.admin().set_quota(&prefix, limit(enough.parse().unwrap())).await.unwrap();
+    until("the reshard ends", async || job(&client).await.phase == ReshardPhase::Done).await;
     cluster.stop().await;
 }
 

@@ -7,8 +7,9 @@ use aspen_core::entry::Command;
 use aspen_core::ids::{
     CatalogVersion, ComponentHash, NodeId, Owner, Revision, Timestamp, TxnId, ViewId,
 };
-use aspen_core::key::{Key, KeyRange};
+use aspen_core::key::{Key, KeyRange, Pattern};
 use aspen_core::placement::LayoutChange;
+use aspen_core::refusal::QuotaUnit;
 use aspen_core::state::CatalogUpdate;
 use aspen_core::two_phase::{Decision, Reserve};
 use aspen_core::view::At;
@@ -121,7 +122,7 @@ pub enum ReshardRequest {
 }
 
 /// The result of a [`ReshardRequest`].
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ReshardReply {
     Copied {
         /// True if every page has been sent.
@@ -136,6 +137,13 @@ pub enum ReshardReply {
     Voted {
         revision: Revision,
         time: Timestamp,
+    },
+    /// In the next layout, the shard would exceed its share of a quota.
+    OverQuota {
+        prefix: Pattern,
+        unit: QuotaUnit,
+        used: u64,
+        share: u64,
     },
 }
 

@@ -17,6 +17,7 @@ use aspen_core::bug::{Bug, is_injected};
 use aspen_core::entry::ReshardStep;
 use aspen_core::ids::{CatalogVersion, Revision, ShardId, Timestamp};
 use aspen_core::placement::{LayoutChange, Placement, Reshard, ReshardPhase, ShardLayout};
+use aspen_core::refusal::QuotaUnit;
 use futures::future::{join_all, try_join_all};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -215,7 +216,24 @@ impl Driver<'_> {
     /// Fails if a shard would exceed its share of a quota with the keys that it has received.
     async fn check_quotas(&self) -> Result<(), ReshardError> {
         let check = |shard| self.ask(shard, ReshardRequest::CheckQuotas);
-        try_join_all(self.change.to.all().map(check)).await.map(drop)
+        let replies = try_join_all(self.change.to.all().map(check)).await?;
+
+        // Only the fullest shard gives a limit that is enough for all.
+        let mut excesses = vec![];
+        for (shard, reply) in self.change.to.all().zip(replies) {
+            if let ReshardReply::OverQuota { prefix, unit, used, share } = reply {
+                excesses.push((used, shard, prefix, unit, share));
+            }
+        }
+        let fullest = excesses.into_iter().max_by_key(|(used, ..)| *used);
+        let Some((used, shard, prefix, unit, share)) = fullest else { return Ok(()) };
+        let unit = if unit == QuotaUnit::Keys { "keys" } else { "bytes" };
+        let enough = used.saturating_mul(self.change.to.shards().into());
+        Err(ReshardError::Blocked(format!(
+            "{shard} would have {used} {unit} under {prefix}, but its share of that quota is \
+             {share}: raise the quota to at least {enough} {unit} with `aspen auth quota`, or \
+             cancel"
+        )))
     }
 
     /// Pauses all shards. Returns the revision and the time at which they can switch.

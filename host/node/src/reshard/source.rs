@@ -13,7 +13,6 @@ use aspen_core::entry::{ReshardStep, SentPage};
 use aspen_core::ids::{CatalogVersion, Revision, ShardId};
 use aspen_core::key::Key;
 use aspen_core::placement::LayoutChange;
-use aspen_core::refusal::QuotaUnit;
 use aspen_core::reshard_export::{self, Export};
 use aspen_core::state::{Catalog, Header};
 use aspen_core::view::HostError;
@@ -59,7 +58,7 @@ pub async fn serve(
         ReshardRequest::Copy { scans } => source.copy(scans).await,
         ReshardRequest::Prepare { catalog } => source.prepare(catalog).await,
         ReshardRequest::Vote { attempt, catalog } => source.vote(attempt, catalog).await,
-        ReshardRequest::CheckQuotas => source.check_quotas().await.map(|()| ReshardReply::Prepared),
+        ReshardRequest::CheckQuotas => source.check_quotas().await,
         ReshardRequest::SendLeaseCounter => {
             source.send_lease_counter(change.new_shards()).await.map(|()| ReshardReply::Prepared)
         }
@@ -249,24 +248,19 @@ impl Source<'_> {
         }
     }
 
-    /// Fails if the shard would get more than its share of a quota without a tag.
-    async fn check_quotas(&self) -> Result<(), ReshardError> {
+    /// Reports the first quota without a tag of which the shard would get more than its share.
+    async fn check_quotas(&self) -> Result<ReshardReply, ReshardError> {
         self.header()?;
-        let excess = self.replica.reader.inspect(|_, resident, _| {
-            let mut quotas = resident.quotas.iter();
-            Ok(quotas.find_map(|quota| Some((quota.prefix.clone(), quota.next_excess()?))))
+        let reply = self.replica.reader.inspect(|_, resident, _| {
+            for quota in resident.quotas.iter() {
+                if let Some((unit, used, share)) = quota.next_excess() {
+                    let prefix = quota.prefix.clone();
+                    return Ok(ReshardReply::OverQuota { prefix, unit, used, share });
+                }
+            }
+            Ok(ReshardReply::Prepared)
         });
-        let Some((prefix, (unit, used, share))) = excess.await.map_err(self.failed())? else {
-            return Ok(());
-        };
-        let unit = if unit == QuotaUnit::Keys { "keys" } else { "bytes" };
-        let shard = self.replica.id;
-        let enough = used.saturating_mul(self.change.to.shards().into());
-        Err(ReshardError::Blocked(format!(
-            "{shard} would have {used} {unit} under {prefix}, but its share of that quota is \
-             {share}: raise the quota to at least {enough} {unit} with `aspen auth quota`, or \
-             cancel"
-        )))
+        reply.await.map_err(self.failed())
     }
 
     /// Makes `targets` number their leases above those that this shard has issued or skipped.
