@@ -72,6 +72,8 @@ def measure(options, directory):
         cluster.start(1)
         log("loading the tables")
         rows = cluster.import_tables(files)
+        # The first calls read the tables from the disk, and run before the code is optimized.
+        rate(cluster, "standard", each, each)
         tpcc.wait_until_idle([cluster])
         cgroups[1].add(cluster.processes[1].pid)
         cluster.cgroups = cgroups
