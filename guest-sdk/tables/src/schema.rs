@@ -156,10 +156,13 @@ impl Schema {
         check_key(&self.fields, &self.key)?;
         check_names("indexes", self.indexes.iter().map(|index| &index.name), INDEXES_MAX)?;
         self.indexes.iter().try_for_each(|index| index.validate(&self.fields))?;
-        // Such a unique index would look like a constraint on the table, but never reject a row.
-        for index in &self.indexes {
+        for index in self.indexes.iter().filter(|index| index.has_tag()) {
+            // Such an index would look like a constraint on the table, but never reject a row.
+            let has_key = self.key[1..].iter().all(|field| index.fields.contains(field));
+            let is_vacuous = index.kind == IndexKind::Unique && has_key;
+            let has_one_row = self.replicated && self.key.len() == 1;
             require!(
-                !index.has_tag() || !self.replicated || self.key.len() > 1,
+                !is_vacuous && !has_one_row,
                 "index {} would cover each {} separately; declare it `global`",
                 index.name,
                 self.key[0]
@@ -423,6 +426,12 @@ mod tests {
         let error = parse(index).unwrap_err();
         assert_eq!(error.kind(), Invalid);
         assert!(error.to_string().contains(reason), "{error}");
+    }
+
+    #[test]
+    fn unique_index_must_be_able_to_reject_a_row() {
+        assert_invalid(json!({"kind": "unique", "fields": ["day"]}), "declare it `global`");
+        parse(json!({"kind": "unique", "fields": ["day"], "global": true})).unwrap();
     }
 
     #[test]
