@@ -25,6 +25,9 @@ const KEY_PREFIX_BYTES: usize = 160;
 /// The most that a key needs for a value beyond the length of its text.
 const KEY_VALUE_OVERHEAD_BYTES: usize = 20;
 
+/// The heading of the columns whose type is neither built in nor a domain or an enum of the dump.
+const UNDEFINED_TYPES: &str = "unknown types (for a domain or an enum, dump its schema too)";
+
 /// The proposed tables.
 pub struct Design {
     pub tables: Vec<ProposedTable>,
@@ -53,7 +56,8 @@ struct Values {
     /// Why `ty` is a string although the column's type has a counterpart.
     mismatch: Option<String>,
     has_null: bool,
-    has_invalid_tag: bool,
+    /// The line of the first value that cannot be a tag.
+    invalid_tag_line: Option<u64>,
     bytes_max: usize,
 }
 
@@ -95,7 +99,7 @@ impl Design {
         if roots.len() > TABLES_MAX {
             return Err(format!(
                 "the dump has {} tables, and a project can declare {TABLES_MAX}; dump parts of the \
-                 database with --schema or --table, and create a project for each",
+                 database with --exclude-schema or --exclude-table, and create a project for each",
                 roots.len()
             ));
         }
@@ -170,7 +174,8 @@ const REPORT_OMITTED: &str = "
 ## Not carried over
 
 Write the rules that you need as code in your functions. Strings have no length limit and sort by
-their bytes. A `timestamp without time zone` is taken as UTC.
+their bytes. So does a column that has become a string: a query must write a constant exactly as the
+dump does, such as `'09:00:00'` for a `time`. A `timestamp without time zone` is taken as UTC.
 ";
 
 /// Adds the values of a block to those of its family.
@@ -223,11 +228,13 @@ impl Observed {
 impl Values {
     fn new(column: &Column) -> Values {
         let ty = column.ty.clone().unwrap_or(Type::String);
-        Values { ty, mismatch: None, has_null: false, has_invalid_tag: false, bytes_max: 0 }
+        Values { ty, mismatch: None, has_null: false, invalid_tag_line: None, bytes_max: 0 }
     }
 
     fn add(&mut self, line: u64, text: &str) {
-        self.has_invalid_tag |= text.is_empty() || text.contains('}');
+        if text.is_empty() || text.contains('}') {
+            self.invalid_tag_line.get_or_insert(line);
+        }
         self.bytes_max = self.bytes_max.max(text.len());
         if self.ty == Type::String || holds(&self.ty, text) {
             return;
@@ -291,8 +298,9 @@ impl<'a> Draft<'a> {
             if let Some(mismatch) = &values.mismatch {
                 draft.omitted.push(("types", format!("{place} is a string, because {mismatch}")));
             } else if column.ty.is_none() {
+                let kind = if column.is_undefined { UNDEFINED_TYPES } else { "types" };
                 let ty = &column.type_name;
-                draft.omitted.push(("types", format!("{place} is a string instead of {ty}")));
+                draft.omitted.push((kind, format!("{place} is a string instead of {ty}")));
             }
             if field != column.name {
                 draft.omitted.push(("names", format!("{place} is {field}")));
@@ -401,6 +409,11 @@ impl<'a> Draft<'a> {
             }
         }
 
+        for index in indexes.iter().filter(|index| index.kind != IndexKind::Plain) {
+            let (name, source) = (&index.name, self.source);
+            let what = format!("{name} on {source}: {}", self.why_not_a_key(index));
+            self.omitted.push(("keys", what));
+        }
         let names = Vec::from_iter(self.schema.fields.iter().map(|field| field.name.clone()));
         let key = generated_key(&names);
         self.schema.fields.insert(0, Field::new(&key, Type::U64));
@@ -408,12 +421,28 @@ impl<'a> Draft<'a> {
         "it has no usable key, so the import numbers the rows"
     }
 
+    fn why_not_a_key(&self, index: &Index) -> String {
+        if index.columns.iter().any(|column| self.can_be_tag(column)) {
+            return "it has a null or a type that a key cannot hold, or is too long".into();
+        }
+        for column in &index.columns {
+            if let Some((_, Values { ty: Type::String, invalid_tag_line: Some(line), .. })) =
+                self.columns.get(column)
+            {
+                return format!(
+                    "a tag cannot be empty or contain `}}`, as {column} in line {line}"
+                );
+            }
+        }
+        "its tag must be an integer, a UUID or a string that is never null".into()
+    }
+
     fn can_be_tag(&self, column: &str) -> bool {
         let Some((field, values)) = self.columns.get(column) else { return false };
         let Ok(Field { ty, .. }) = schema::field(&self.schema.fields, field) else { return false };
         ty.integers().is_some()
             || *ty == Type::Uuid
-            || (*ty == Type::String && !values.has_invalid_tag)
+            || (*ty == Type::String && values.invalid_tag_line.is_none())
     }
 
     /// Returns the fields of these columns, unless one is generated.
@@ -551,6 +580,22 @@ mod tests {
             "public.n_seq: its next value is -1",
         ] {
             assert!(report.contains(&format!("- {item}\n")), "{item} is not in {report}");
+        }
+    }
+
+    #[test]
+    fn report_explains_an_unknown_type_and_a_replaced_key() {
+        let statements = "
+            CREATE TABLE sales.a (code character(6) NOT NULL, is_on public.flag, at time);
+            COPY sales.a (code, is_on, at) FROM stdin;\n      \tt\t09:00:00\n\\.
+            ALTER TABLE ONLY sales.a ADD CONSTRAINT a_pkey PRIMARY KEY (code);";
+        let report = report(format!("-- PostgreSQL database dump{statements}\n{FOOTER}")).unwrap();
+        for text in [
+            "dump its schema too)\n\n- sales.a.is_on is a string instead of flag\n",
+            "### Types\n\n- sales.a.at is a string instead of time\n",
+            "- a_pkey on sales.a: a tag cannot be empty or contain `}`, as code in line 4\n",
+        ] {
+            assert!(report.contains(text), "{text} is not in {report}");
         }
     }
 

@@ -53,6 +53,8 @@ pub struct Column {
     pub type_name: String,
     /// The corresponding type, if there is one.
     pub ty: Option<Type>,
+    /// True if the type is not built in, and the dump has no domain or enum with its name.
+    pub is_undefined: bool,
     /// True for `character(n)` or an array of it, whose trailing spaces have no meaning.
     pub is_padded: bool,
     /// True if it has a `COLLATE` clause.

@@ -292,6 +292,7 @@ impl Definitions {
             ty: built_in(&type_name, &modifiers),
             is_padded: matches!(&*type_name, "character" | "bpchar"),
             type_name,
+            is_undefined: false,
             has_collation: false,
             is_required: false,
             is_generated: false,
@@ -304,6 +305,8 @@ impl Definitions {
                 column = domain.clone();
             } else {
                 column.ty = None;
+                // pg_dump qualifies the names of all other types.
+                column.is_undefined = is_qualified;
             }
         }
         if is_array {
