@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
+use aspen_client::ErrorKind;
 use aspen_core::ids::{Name, NodeId};
 use aspen_core::limits::{REPLICATION_FACTOR_DEFAULT, SHARDS_DEFAULT};
 use aspen_net::{Address, CongestionControl, Relay, Ticket};
@@ -154,20 +155,16 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
         return Box::pin(run_declared(options, deployment, listen_config, timeout)).await;
     }
 
-    let ticket = join.as_deref().map(read_ticket).transpose()?;
-    let ticket = ticket.map(|ticket| match listen_config.relay {
-        RelayChoice::Unchanged => ticket,
-        _ => ticket.with_relay(listen_config.choose_relay(None)),
-    });
+    let mut ticket = join_ticket(join.as_deref(), &listen_config)?;
     let replaced = options.replace.map(NodeId::new);
     if let (Some(node), Some(ticket)) = (replaced, &ticket)
         && !data.join("node.json").exists()
     {
         ensure_member(ticket, node, limits(timeout)).await?;
     }
-    let start = async || {
+    let start = async |ticket: Option<&Ticket>| {
         let config = listen_config.clone();
-        let started = match (init, &ticket) {
+        let started = match (init, ticket) {
             (true, _) => {
                 let shards = shards.unwrap_or(SHARDS_DEFAULT);
                 let factor = replicas.unwrap_or(REPLICATION_FACTOR_DEFAULT);
@@ -181,10 +178,32 @@ pub async fn run(options: &Node, timeout: Option<Duration>) -> Result<(), Failur
         started.map_err(Failure::from)
     };
     let is_new = !data.join("node.json").exists();
-    let started = if is_new { start().await } else { restart_with_retry(data, start).await };
+    let mut started = if is_new {
+        start(ticket.as_ref()).await
+    } else {
+        restart_with_retry(data, async || start(ticket.as_ref()).await).await
+    };
+    // A node that starts at another address, as a restored one does, rewrites its ticket.
+    if matches!(started, Err(Failure { kind: ErrorKind::Unavailable, .. }))
+        && let Ok(current) = join_ticket(join.as_deref(), &listen_config)
+        && current != ticket
+    {
+        ticket = current;
+        started = start(ticket.as_ref()).await;
+    }
     let server = started?;
     let origin = ticket.as_ref().map_or(Origin::Directory, Origin::Ticket);
     serve_until_stopped(server, options, origin, node_options, pin!(stop_signal())).await
+}
+
+/// Reads the ticket that `--join` names, with the relay that this node uses.
+fn join_ticket(join: Option<&str>, config: &ListenConfig) -> Result<Option<Ticket>, Failure> {
+    let Some(join) = join else { return Ok(None) };
+    let ticket = read_ticket(join)?;
+    Ok(Some(match config.relay {
+        RelayChoice::Unchanged => ticket,
+        _ => ticket.with_relay(config.choose_relay(None)),
+    }))
 }
 
 /// How a node has found its cluster.

@@ -3,7 +3,7 @@
 
 use std::io::Write;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use aspen_client::{Client, Consumer, Error, ErrorKind, KeyRange, WatchFrom};
 use aspen_tests::guests::{component, padded};
@@ -68,6 +68,28 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
         node.fails(&format!("backup check {backup}"), 1, words);
         node.fails(&restore, 1, words);
     }
+}
+
+#[test]
+fn process_node_joins_with_a_ticket_that_a_restored_node_rewrites() {
+    let old = Node::start(1);
+    let [backup, first, second] = ["backup", "first", "second"].map(|name| old.file(name));
+    old.does(&format!("backup {backup}"));
+    old.does(&format!("backup restore {backup} --data {first}"));
+
+    // A pipe hands out the old ticket once, and is then replaced by the current one.
+    let (ticket, shared) = (format!("{first}/ticket"), old.file("shared"));
+    let stale = std::fs::read(&ticket).unwrap();
+    let _first = Server::start(&["node", "--data", &first, "--listen", "127.0.0.2:0"]);
+    assert!(Command::new("mkfifo").arg(&shared).status().unwrap().success());
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut pipe = std::fs::OpenOptions::new().write(true).open(&shared).unwrap();
+            std::fs::rename(&ticket, &shared).unwrap();
+            pipe.write_all(&stale).unwrap();
+        });
+        Server::start(&["node", "--data", &second, "--join", &shared, "--timeout", "5s"])
+    });
 }
 
 #[test]

@@ -147,10 +147,14 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     if !json {
         eprintln!("start the cluster: aspen node --data {}", data.display());
         print_credentials(&policy);
-        eprintln!(
-            "any {}consumers are paused until you run `aspen cluster unpause`",
-            if paused { "timers and " } else { "" }
-        );
+        if paused {
+            eprintln!(
+                "if the backup has timers or consumers, they are paused: review `aspen function \
+                 timer list`, and then run `aspen cluster unpause`"
+            );
+        } else {
+            eprintln!("if the backup has consumers, they wait for `aspen cluster unpause`");
+        }
     }
     Ok(())
 }
@@ -172,8 +176,7 @@ fn print_credentials(policy: &Policy) {
     }
     eprintln!(
         "the access policy was restored; the new ticket belongs to the administrator `root`, \
-         and other principals need new credentials; review `aspen function timer list` before you \
-         resume them"
+         and other principals need new credentials"
     );
     let now = now().get() / 1_000;
     for (name, PrincipalPolicy { roles, until, budget }) in &policy.principals {
