@@ -81,6 +81,24 @@ fn process_migration_survives_its_client_a_crash_and_a_restore() {
 }
 
 #[test]
+fn process_replay_skips_the_calls_from_before_a_migration() {
+    let node = Node::start(1);
+    let write_row = |id| {
+        let written = async |client: &_| {
+            execute(client, id, Operation::Upsert, row(id, "red", None, 1)).await
+        };
+        node.with_client(written).unwrap();
+    };
+    node.does(&upload(&node, &schema(1, &[])));
+    write_row(1);
+    node.does(&upload(&node, &schema(2, &[])));
+    write_row(2);
+    let replayed = json(&node, "function replay item --component item");
+    let counts = ["calls", "before_migration", "other_results"].map(|name| &replayed[name]);
+    assert_eq!(counts, [1, 1, 0], "{replayed}");
+}
+
+#[test]
 fn process_restore_to_more_shards_copies_a_replicated_table_despite_its_quota() {
     let node = Node::start(1);
     node.does(&upload(&node, &Schema { replicated: true, ..schema(1, &[]) }));

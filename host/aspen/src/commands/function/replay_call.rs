@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use aspen_client::{
-    Client, ComponentHash, DryRunReply, KeyRange, Timestamp, WatchFrom, WatchOptions, wave,
+    Client, ComponentHash, DryRunReply, GuestFault, KeyRange, Timestamp, WatchFrom, WatchOptions,
+    wave,
 };
 use aspen_core::change::{Cause, ChangeSet};
 use clap::Args;
@@ -61,6 +62,8 @@ type CallComparison = (ChangeSet, DryRunReply, DryRunReply);
 #[derive(Default)]
 struct Differences {
     calls: u64,
+    /// Calls that are not compared, because the component cannot write the tables as they were.
+    before_migration: u64,
     results: u64,
     writes: u64,
     fuel: u64,
@@ -103,8 +106,9 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
     };
     let found = ran.try_fold(Differences::default(), add).await?;
     bar.finish_and_clear();
-    let Differences { calls, results, writes, fuel, fuel_was, fuel_now, first } = found;
-    let before_reshard = selected - calls;
+    let Differences { calls, before_migration, results, writes, fuel, fuel_was, fuel_now, first } =
+        found;
+    let before_reshard = selected - calls - before_migration;
     let rows = &mut Rows::default();
     for reply in first.iter().flat_map(|(_, was, now)| [was, now]) {
         rows.prepare_writes(client, &reply.effects).await;
@@ -124,7 +128,7 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
             "calls": calls, "other_results": results, "other_writes": writes, "other_fuel": fuel,
             "fuel_was": fuel_was, "fuel_now": fuel_now, "without_arguments": without_arguments,
             "timers": timers, "beyond_limit": beyond_limit, "before_reshard": before_reshard,
-            "first": first,
+            "before_migration": before_migration, "first": first,
         }));
     }
     let ratio = fuel_now as f64 / fuel_was.max(1) as f64;
@@ -137,6 +141,7 @@ pub async fn run(client: &Client, options: &DryRun) -> Result<(), Failure> {
         (timers, "made by timers"),
         (beyond_limit, "beyond --limit"),
         (before_reshard, "from before a reshard"),
+        (before_migration, "from before a change of the tables that they write"),
     ] {
         if count > 0 {
             print_line(&format!("skipped {count} calls {reason}"))?;
@@ -189,6 +194,12 @@ async fn calls(client: &Client, options: &DryRun) -> Result<(Vec<ChangeSet>, Ski
 
 impl Differences {
     fn add(mut self, (set, was, now): CallComparison) -> Differences {
+        if let Err(error) = &now.reply
+            && error.fault() == Some(&GuestFault::SchemaChanging)
+        {
+            self.before_migration += 1;
+            return self;
+        }
         let fuel = |reply: &DryRunReply| reply.reply.as_ref().map_or(0, |reply| reply.fuel.get());
         let other_result = result(&was) != result(&now);
         let other_writes = !has_same_writes(&was.effects, &now.effects);
