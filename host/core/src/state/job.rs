@@ -318,7 +318,12 @@ pub fn is_identifier(name: &str) -> bool {
 
 impl fmt::Display for JobSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let tables = self.tables.join(", ");
+        let tables = match &self.tables[..] {
+            [first, second, rest @ ..] if rest.len() > 1 => {
+                format!("{first}, {second} and {} others", rest.len())
+            }
+            all => all.join(", "),
+        };
         match &self.task {
             JobTask::Deploy { alias, .. } => write!(f, "deploy {alias} with table {tables}"),
             JobTask::CleanUp => write!(f, "clean up table {tables}"),
