@@ -291,6 +291,9 @@ mod tests {
         let hint = "field names are in kebab case, and a case such as in_progress needs quotes";
         check(record(), "{unitPrice: 1}", &format!("unexpected token at offset 5; {hint}"));
         check(record(), "{price: in_kind}", &format!("invalid token at offset 10; {hint}"));
+        let json = r#"{"price": 1}"#;
+        let error = read::read(&record(), json).unwrap_err();
+        assert!(error.ends_with("field names are in kebab case, without quotes"), "{error}");
         check(Type::U8, "1 2", "trailing characters after value at offset 2");
         check(Type::U8, "", "unexpected end of input at offset 0");
         check(Type::Bool, "yes", "expected true or false, found yes");

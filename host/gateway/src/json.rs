@@ -38,7 +38,12 @@ pub fn call_error(error: aspen_client::Error) -> SqlError {
         return error.into();
     }
     let detail = error.payload().map_or("null".into(), text);
-    SqlError::from(error).detail(detail)
+    if matches!(error.payload(), None | Some(Val::String(_))) {
+        return SqlError::from(error).detail(detail);
+    }
+    // The client's own message would spell the value as the command line does.
+    let message = format!("the function returned an error: {}", excerpt(&detail));
+    SqlError::new(code::RAISE_EXCEPTION, message).detail(detail)
 }
 
 /// Parses JSON as a value of a type.

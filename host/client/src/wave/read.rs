@@ -84,6 +84,9 @@ fn convert(ty: &Type, node: &Node, src: &str) -> Result<Val, String> {
         Type::Record(fields) if node.as_flags(src).is_ok_and(|mut it| it.next().is_none()) => {
             record(fields, &[], src)?
         }
+        Type::Record(_) if src[node.span()].replace(char::is_whitespace, "").starts_with("{\"") => {
+            return Err(format!("{}; field names are in kebab case, without quotes", mismatch()));
+        }
         Type::Record(fields) => {
             record(fields, &Vec::from_iter(node.as_record(src).map_err(invalid)?), src)?
         }

@@ -200,6 +200,7 @@ async fn result_has_rows_and_error_has_data() {
 
     assert_eq!(driver.values("CALL wire.add('a', -6)").await, "P0001");
     assert_eq!(driver.error(b'D'), r#"{"negative":{"total":"-1"}}"#);
+    assert!(driver.error(b'M').ends_with(r#"error: {"negative":{"total":"-1"}}"#));
     for (query, code, text) in [
         ("CALL wire.ad('a', 1)", "42883", "did you mean add?"),
         ("CALL wyre.add('a', 1)", "42883", "available: wire"),
