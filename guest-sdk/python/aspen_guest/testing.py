@@ -23,10 +23,12 @@ from wit_world.imports.store import Entry, Versioned
 from . import formats
 from ._arguments import Bytes, to_bytes
 from ._derive import declared_functions
+from ._messages import encode
 from ._scalars import FIELDS, from_micros, to_host
 from ._types import INTEGERS, Function, Type
 from ._values import check
 from ._wit import written_function
+from .tables import Row, Table
 
 __all__ = ["Fault", "Harness"]
 
@@ -103,6 +105,15 @@ class Harness:
             self.time_ms = int(response["time_ms"])
             self._apply(response)
         self.time_ms = until_ms
+
+    def insert(self, table: Table[Row], /, *rows: Row) -> None:
+        """Adds rows to a table and its indexes, and commits them as one revision.
+
+        The rows may have any tags. Raises `ValueError`, and adds nothing, if a row is invalid or a
+        duplicate.
+        """
+        inputs = [encode(table._row.dump(row), table._row.names).hex() for row in rows]
+        self._apply(self._request(op="insert", table=table.name, rows=inputs))
 
     def timer_due(self, name: Bytes) -> int | None:
         """Returns the time at which a timer is next due, if it exists."""

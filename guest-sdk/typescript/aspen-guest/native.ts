@@ -73,7 +73,8 @@ delete (globalThis as any).aspenNative;
 function withoutEngine(): unknown {
   const declines = /^(isInCall|compile|encode.*|decodeRecord|toUtf8|fromUtf8)$/;
   const unavailable = () => {
-    throw new Error('tables, store and context work only in the component: use Harness.call');
+    const remedy = 'use Harness.call, or Harness.insert to add rows';
+    throw new Error(`tables, store and context work only in the component: ${remedy}`);
   };
   return new Proxy({}, { get: (_, name: string) => (declines.test(name) ? () => {} : unavailable) });
 }

@@ -6,7 +6,7 @@ import { native } from './native.ts';
 import { encodeRow } from './record.ts';
 import { type Type, asStored, checkedAt, hasFields, innerOf, memberOf } from './types.ts';
 import { refuseInherited, snakeCase } from './types.ts';
-import { refuse, within } from './values.ts';
+import { Refusal, refuse, within } from './values.ts';
 
 /** A conversion. It is `undefined` if values need none, which saves a function call per field. */
 type Convert = ((value: any) => unknown) | undefined;
@@ -154,7 +154,7 @@ export class RowCodec {
     if (!hasFields(row)) refuse(row, 'expected an object with fields');
     // As in a WIT record, an omitted field together with a surplus one suggests a typo.
     for (const key in row) {
-      if (!known.includes(key)) refuse(row, `it has the unknown field ${key} and no ${name}`);
+      if (!known.includes(key)) throw new Refusal(`has the unknown field ${key} and no ${name}`);
     }
     return true;
   }

@@ -9,7 +9,7 @@ import { type Column, type Defaulted, type Fields, RowCodec, type Shape } from '
 import { checkNothingOmitted, convert } from './rows.ts';
 import { type Signature, type Type, innerOf, memberOf, optionOf } from './types.ts';
 import { snakeCase, typeOf } from './types.ts';
-import { Refusal, isPlain, refuse, within } from './values.ts';
+import { Refusal, isPlain, named, refuse, within } from './values.ts';
 
 /** The numbers of the operations of `aspen:function/tables`. */
 const [GET, INSERT, UPDATE, UPSERT, DELETE, SCAN, TOTAL, NEXT_ID, GET_MANY] = [
@@ -275,6 +275,12 @@ export class Table<Row, NewRow, Key extends unknown[]> {
   /** Selects the rows whose primary key starts with these values, in the order of that key. */
   scan<Equal extends Prefix<Key>>(...equal: Equal): Select<Row, Next<Key, Equal>> {
     return new Select(queryOf(this.#source, null, equal));
+  }
+
+  /** @internal Returns the name of the table, and the input of `insert` for each row. */
+  encodeInserts(rows: NewRow[]): [string, Uint8Array[]] {
+    const { name, codec } = this.#source;
+    return [name, rows.map((row) => named(name, () => codec.encode(row, true), row))];
   }
 }
 

@@ -11,6 +11,7 @@ import { decodeJson, encodeJson } from './json.ts';
 import { type Bytes, toBytes } from './keys.ts';
 import { decodeRecord, encodeRecord } from './record.ts';
 import type { Entry, Versioned } from './store.ts';
+import type { Table } from './tables.ts';
 import { type Signature, type Tagged, type Type, checked, checkedAt, innerOf } from './types.ts';
 import { named } from './values.ts';
 
@@ -118,6 +119,19 @@ export class Harness<App = Untyped> {
         if (!response.time_ms) return;
         this.#apply(response);
       }
+    });
+    this.#last = done.catch(() => {});
+    await done;
+  }
+
+  /**
+   * Adds rows to a table and its indexes, and commits them as one revision. The rows may have any
+   * tags. Rejects, and adds nothing, if a row is invalid or a duplicate.
+   */
+  async insert<NewRow>(table: Table<any, NewRow, any>, ...rows: NoInfer<NewRow>[]): Promise<void> {
+    const [name, inputs] = table.encodeInserts(rows);
+    const done = this.#last.then(async () => {
+      this.#apply(await this.#request({ op: 'insert', table: name, rows: inputs.map(toHex) }));
     });
     this.#last = done.catch(() => {});
     await done;

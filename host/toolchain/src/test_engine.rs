@@ -35,6 +35,7 @@ use self::values::{Error, case, from_json, hex, to_json, unhex};
 
 mod values;
 mod deadlines;
+mod inserts;
 
 /// A compiled component, and the calls that it has run.
 pub struct TestEngine {
@@ -65,6 +66,7 @@ enum Request {
     Describe,
     Call(Box<CallRequest>),
     Advance(Box<CallRequest>),
+    Insert(Box<CallRequest>),
 }
 
 #[derive(Deserialize)]
@@ -77,6 +79,11 @@ struct CallRequest {
     /// The time up to which `advance` looks for an event.
     #[serde(default)]
     until_ms: String,
+    /// The table to which `insert` adds `rows`, each of which is the input of that operation.
+    #[serde(default)]
+    table: String,
+    #[serde(default)]
+    rows: Vec<String>,
     /// The timer that makes the call, if any.
     #[serde(skip)]
     timer: Option<Event>,
@@ -136,7 +143,20 @@ impl TestEngine {
             Request::Describe => Ok(json!({ "functions": self.manifest.functions })),
             Request::Call(request) => self.call(*request),
             Request::Advance(request) => self.advance(*request),
+            Request::Insert(request) => self.insert(&request),
         }
+    }
+
+    fn insert(&self, request: &CallRequest) -> Result<Json, Error> {
+        let model = load(&self.manifest, &request.records)?;
+        let writes = inserts::writes(&self.manifest, &model, &request.table, &request.rows)?;
+        let before = Revision::new(request.revision.parse()?);
+        let revision = if writes.is_empty() { before } else { before.next() };
+        let (written, deleted) = changes(&model, writes, revision)?;
+        Ok(json!({
+            "fault": null, "fuel": 0, "log": [],
+            "revision": revision.get().to_string(), "written": written, "deleted": deleted,
+        }))
     }
 
     /// Expires the next key or fires the next timer. The response has no time if nothing is due.

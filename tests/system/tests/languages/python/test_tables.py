@@ -78,6 +78,12 @@ class TableTest(unittest.TestCase):
         self.evaluate("[samples.insert(it) for it in SAMPLES]")
         self.assertEqual([(it.key, it.item.value) for it in self.shard.scan()], STORED)
 
+    def test_harness_inserts_rows_as_a_function_does_or_none_of_them(self) -> None:
+        self.shard.insert(rows.samples, *rows.SAMPLES)
+        twins = rows.Booking("f", 1, 10, "7A"), rows.Booking("f", 2, 10, "7A")
+        self.assertRaisesRegex(ValueError, "by_seat", self.shard.insert, rows.bookings, *twins)
+        self.assertEqual([(it.key, it.item.value) for it in self.shard.scan()], STORED)
+
     def test_rows_of_the_other_languages_are_read(self) -> None:
         for key, value in STORED:
             self.shard.put(key, value)

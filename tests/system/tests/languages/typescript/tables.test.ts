@@ -40,6 +40,15 @@ test('shared rows are stored as Rust stores them', async () => {
   assert.deepEqual(stored, vector.stored);
 });
 
+test('harness inserts rows as a function does, or none of them', async () => {
+  const shard = new Harness();
+  await shard.insert(tables.samples, ...tables.sampleRows);
+  await assert.rejects(shard.insert(tables.samples, tables.sampleRows[0]!), /already has/);
+  const stored = shard.scan().map(({ key, item }) => ({ key: hex(key), value: hex(item.value) }));
+  assert.deepEqual(stored, vector.stored);
+  assert.equal(shard.revision, 1n);
+});
+
 test('shared rows are read as Rust wrote them', async () => {
   const shard = new Harness({ crossShard: true });
   for (const { key, value } of vector.stored)
