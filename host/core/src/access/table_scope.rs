@@ -71,7 +71,7 @@ fn table_tag(keys: &Pattern) -> Option<&[u8]> {
     Some(&tag[..=end])
 }
 
-/// Returns the pattern, as an operator types it, that covers `keys` of `table` with the fewest tags.
+/// Returns the narrowest pattern of a table that covers `keys`, as an operator would type it.
 pub fn table_pattern(table: &str, keys: &Pattern) -> String {
     let tag = table_tag(keys).map(escape).unwrap_or_default().replace('*', r"\x2a");
     format!("{TABLE_PREFIX}{table}/{tag}*")
