@@ -75,7 +75,7 @@ fn process_node_joins_with_a_ticket_that_a_restored_node_rewrites() {
     let old = Node::start(1);
     let [backup, first, second] = ["backup", "first", "second"].map(|name| old.file(name));
     old.does(&format!("backup {backup}"));
-    old.does(&format!("backup restore {backup} --data {first}"));
+    old.warns(&format!("backup restore {backup} --data {first}"), "start the cluster");
 
     // A pipe hands out the old ticket once, and is then replaced by the current one.
     let (ticket, shared) = (format!("{first}/ticket"), old.file("shared"));
