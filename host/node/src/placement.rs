@@ -25,7 +25,7 @@ mod zones;
 pub use address::{announce_address, handle_address_change, is_running, with_current_addresses};
 pub use bootstrap::{bootstrap_map, create_system_group, is_served};
 #[cfg(test)]
-pub use change::{Joining, change};
+pub use change::{Joining, change, responds};
 pub use change::{can_dial, check_invitation, check_proof, join, place};
 pub use host::{host, open_at_startup, open_replica};
 pub use leader_balancing::balance_leaders;

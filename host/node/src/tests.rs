@@ -228,6 +228,43 @@ async fn first_election_is_retried_while_no_peer_responds() {
     node.stop().await;
 }
 
+/// Responds only to requests for the placement map, after it has lost this many of them.
+struct LostMaps(AtomicU32);
+
+impl Transport for LostMaps {
+    fn local(&self) -> PeerAddr {
+        address("07")
+    }
+
+    fn request(
+        &self,
+        _: &PeerAddr,
+        _: Purpose,
+        body: Bytes,
+        _: Duration,
+    ) -> BoxFuture<Result<Bytes, NetError>> {
+        let is_map = matches!(decode(&body), Ok(Envelope { message: PeerMessage::Map, .. }));
+        if is_map && self.0.fetch_sub(1, Ordering::Relaxed) == 0 {
+            let reply = encode(&Ok::<_, PeerError>(PlacementMap::default()));
+            return Box::pin(async { Ok(reply) });
+        }
+        Box::pin(async { Err(NetError::Closed) })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_misses_one_request_is_not_treated_as_lost() {
+    let directory = tempfile::tempdir().unwrap();
+    let maps = Arc::new(LostMaps(AtomicU32::new(0)));
+    let node = node_on(directory.path(), Clock::system(), maps.clone()).await;
+    let peer = node.local().opener().net(ShardId::SYSTEM).peer(&address("08").to_string());
+    for (lost, is_alive) in [(0, true), (1, true), (2, false)] {
+        maps.0.store(lost, Ordering::Relaxed);
+        assert_eq!(placement::responds(&peer).await, is_alive, "{lost} lost");
+    }
+    node.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn node_timestamps_no_entry_before_checking_its_clock() {
     let directory = tempfile::tempdir().unwrap();

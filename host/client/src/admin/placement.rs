@@ -20,7 +20,7 @@ use crate::link::reply_to;
 /// Interval at which a waiting client polls the placement map.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The least timeout of a node's removal. The leader first waits up to 2 s for the nodes, and up to
+/// The least timeout of a node's removal. The leader first waits up to 3 s for the nodes, and up to
 /// 6 s for the groups. A retry in that time would find the node gone, or hide a refusal.
 const REMOVAL_TIMEOUT_MIN: Duration = Duration::from_secs(12);
 

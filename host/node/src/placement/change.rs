@@ -15,8 +15,9 @@ use aspen_net::{NetError, PeerAddr, Purpose};
 use aspen_protocol::request::Join;
 use aspen_protocol::{ErrorReply, JoinProof};
 use futures::future::join_all;
+use tokio::time::timeout;
 
-use crate::peer::{LeaderRequest, Operators, parse_address};
+use crate::peer::{LeaderRequest, Operators, PeerReplica, parse_address};
 use crate::placement::map::{OPERATORS_KEY, reload_map};
 use crate::placement::version_gate::{PROTOCOL_KEY, may_join};
 use crate::replication::system::{SystemValues, latest, update_reading, write_of};
@@ -25,6 +26,10 @@ use crate::replication::{LocalNode, send_to_leader, synced_leader};
 /// How long a group has to confirm its quorum before a node is removed. This covers an election,
 /// and attempts at two nodes that are down.
 const PROBE_WAIT: Duration = Duration::from_secs(6);
+
+/// How long a node has to respond once it has missed a request. Both requests must end before the
+/// client repeats its own.
+const SECOND_REQUEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Details of a request to add a node.
 #[derive(Clone, Copy, Default)]
@@ -220,12 +225,21 @@ async fn alive(node: &LocalNode) -> BTreeSet<NodeId> {
     let ask = |(id, address): (NodeId, String)| {
         let net = net.clone();
         async move {
-            let is_alive = id == node.id() || net.peer(&address).map().await.is_some();
+            let is_alive = id == node.id() || responds(&net.peer(&address)).await;
             is_alive.then_some(id)
         }
     };
     let asked = join_all(map.replicas(ShardId::SYSTEM).into_iter().map(ask)).await;
     asked.into_iter().flatten().collect()
+}
+
+/// Returns true if a node responds to one of two requests. A single one also fails if either node
+/// pauses or their connection is replaced, and a healthy node would then be treated as lost.
+pub async fn responds(peer: &PeerReplica) -> bool {
+    if peer.map().await.is_some() {
+        return true;
+    }
+    matches!(timeout(SECOND_REQUEST_WAIT, peer.map()).await, Ok(Some(_)))
 }
 
 /// Returns those of `groups` whose leader does not confirm a quorum in time.
