@@ -462,7 +462,10 @@ fn conditions(bug: Bug) -> &'static str {
         Bug::RecoverHalfReshard => {
             "--scenario lifecycle --nodes 3 --shards 2 --steps lag:5+0,shrink:0+2500,recover:1+0"
         }
-        Bug::AbortOnRecovery => "--scenario lifecycle --nodes 3 --shards 4 --actions recover,lag",
+        // The leaders must have spread, and only a recovery from all disks must be consistent.
+        Bug::AbortOnRecovery => {
+            "--scenario lifecycle --nodes 3 --shards 4 --steps backup:0+5000,recover:4+0"
+        }
         Bug::BootstrapWithoutPeers | Bug::ResumeByName => "--scenario discovery",
         Bug::UnsafeAddVoter => "--scenario replace",
         Bug::IgnoreZones | Bug::SystemIgnoresZones => "--scenario zones",

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use aspen_backup::{self as backup, BackupError, Files, FollowOptions, Keys, Manifest, Restorable};
 use aspen_client::{Client, Error, ErrorKind, Timestamp};
+use aspen_core::entry::Command;
 use aspen_functions::{CodeCache, WasmFunctions};
 use aspen_node::{NodeError, Recovered, recover};
 use madsim::task::spawn_local;
@@ -28,6 +29,10 @@ use crate::tables::ITEM;
 
 /// How long a restore may take.
 const RESTORE_WAIT: Duration = Duration::from_secs(120);
+
+/// How long committed transactions stay prepared before some recoveries. Each application makes a
+/// few requests in this time.
+const FINISH_DELAY: Duration = Duration::from_secs(1);
 
 /// The prefixes of the registers that one shard writes alone, under the register's name.
 const SINGLE_SHARD: [&str; 6] = ["key/", "leased/", "ttl/", "timer/", "limited/", "tenant/"];
@@ -162,11 +167,18 @@ impl Operator {
 
     /// Follows the runbook for a lost quorum. A node that lags is among the survivors.
     pub async fn recover(&mut self, variant: u8) {
+        // A crash rarely falls between a decision and its delivery, so make that interval longer.
+        if variant.is_multiple_of(4) {
+            let proposals = &self.machines.cluster.network.proposals;
+            proposals.hold(Some(|_, command| matches!(command, Command::Finish(_))));
+            sleep(FINISH_DELAY).await;
+        }
         let placement = &self.machines.map().placement;
         let is_whole = placement.is_settled()
             && !placement.reshard.iter().any(|job| job.is_running())
             && self.machines.missing_members().is_empty();
         self.stop_cluster().await;
+        self.machines.cluster.network.proposals.hold(None);
         let mut disks = self.machines.cluster.seated();
         disks.sort_by_cached_key(|it| (Some(*it) != self.machines.lagging, rand::random::<u32>()));
         let files = self.new_directory("rescued");
