@@ -163,8 +163,14 @@ def client_seconds():
 
 
 def wait_until_idle(all_stores):
+    """Waits up to a minute for background work, such as flushes, to end."""
+    # Heartbeats never end. They cost each node up to 5% of a core on a slow machine.
+    servers = sum(len(store.processes) for store in all_stores)
+    idle_cores = max(0.1, 0.05 * servers)
     for _ in range(120):
         before = sum(map(cpu_seconds, all_stores))
         time.sleep(0.5)
-        if sum(map(cpu_seconds, all_stores)) - before < 0.05:
+        cores = (sum(map(cpu_seconds, all_stores)) - before) / 0.5
+        if cores < idle_cores:
             return
+    log(f"warning: the servers still use {cores:.2f} cores, which can affect the next result")
