@@ -12,6 +12,7 @@ from collections import defaultdict
 import peers
 import pgbench
 import pools
+import tpcc
 from system import ROOT, log, run
 
 ACCOUNTS = 10_000
@@ -69,10 +70,10 @@ def compare(options, directory):
         for number in range(options.rounds):
             log(f"round {number + 1} of {options.rounds}")
             for store, script, count in [*cases, (postgres, "ping", 1), (aspen, "query", 1)]:
-                pools.wait_until_idle(sides)
+                tpcc.wait_until_idle(sides)
                 results[store.NAME, script, count].append(measure(store, script, count))
             for operation in ("query", "transfer"):
-                pools.wait_until_idle(sides)
+                tpcc.wait_until_idle(sides)
                 native = pools.measure(aspen, operation, 1, options.seconds, None)
                 results["native", operation, 1].append(native)
     report(results)

@@ -123,7 +123,7 @@ class Session:
                 for label, store in sides.items():
                     # A query's counterpart is a get.
                     is_get = operation == "query" and isinstance(store, stores.Postgres)
-                    wait_until_idle(sides.values())
+                    tpcc.wait_until_idle(sides.values())
                     load = "get" if is_get else operation
                     case[label].append(measure(store, load, pool, seconds, emulator))
 
@@ -186,14 +186,6 @@ def thread_times(store):
                 name = (task / "comm").read_text().strip()
                 times[task.name, name] = int((task / "schedstat").read_text().split()[0]) / 1e3
     return times
-
-
-def wait_until_idle(all_stores):
-    for _ in range(300):
-        before = sum(map(thread_times, all_stores), Counter())
-        time.sleep(0.1)
-        if (sum(map(thread_times, all_stores), Counter()) - before).total() < 15_000:
-            return
 
 
 def report(results):
