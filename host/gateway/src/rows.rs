@@ -157,6 +157,25 @@ impl Output {
         values.iter().map(|value| self.row(value, formats)).collect()
     }
 
+    /// Gives each record of a result a null for every column that it has no field for.
+    pub fn add_missing_fields(&self, result: &mut Val) {
+        let records = match result {
+            Val::List(values) => values.as_mut_slice(),
+            Val::Option(Some(value)) => std::slice::from_mut(&mut **value),
+            value => std::slice::from_mut(value),
+        };
+        for record in records {
+            let Val::Record(fields) = record else { continue };
+            for column in &self.columns {
+                if let Source::Field(wanted) = &column.source
+                    && fields.iter().all(|(name, _)| name != wanted)
+                {
+                    fields.push((wanted.clone(), Val::Option(None)));
+                }
+            }
+        }
+    }
+
     fn row(&self, value: &Val, formats: &Formats) -> Option<DataRow> {
         let mut data = BytesMut::new();
         for (index, column) in self.columns.iter().enumerate() {

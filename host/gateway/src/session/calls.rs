@@ -15,7 +15,7 @@ use super::state::{Failure, Session, Step};
 use crate::datum::Datum;
 use crate::error::{Result, SqlError, code};
 use crate::function::{Component, Function, Request};
-use crate::json::call_error;
+use crate::json::{self, call_error};
 use crate::rows::Formats;
 use crate::statement::{Call, Statement};
 use crate::wire::Next;
@@ -32,6 +32,8 @@ const BATCH_HINT: &str = "A call is its own transaction, so a batch of calls wou
 
 const CURSOR_HINT: &str = "The driver asked for the result without sending Sync. Run the call \
     without a cursor, a row limit or a pipeline.";
+
+const COMMITTED_HINT: &str = "The detail is the call's result as JSON. Do not repeat the call.";
 
 /// What else is in the implicit transaction of a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -121,16 +123,35 @@ impl Session {
             return Ok(Completion { rows: Default::default(), tag });
         };
         // A `SELECT` of a function without a result has one row without columns.
-        let Some(rows) = output.rows(&value.unwrap_or(Val::Tuple(vec![])), formats) else {
+        let mut value = value.unwrap_or(Val::Tuple(vec![]));
+        let mut rows = output.rows(&value, formats);
+        if rows.is_none()
+            && may_write
+            && request.idempotency_key.is_some()
+            && self.has_current_columns(prepared, call).await
+        {
+            // This is the outcome of an earlier attempt, and a deployment has added fields since.
+            output.add_missing_fields(&mut value);
+            rows = output.rows(&value, formats);
+        }
+        let Some(rows) = rows else {
             self.login.shared.evict(&call.component);
             if !may_write {
                 return Err(SqlError::result_type_changed().into());
             }
             // Every other code would state that the call had no effect.
             let message = "the call has committed, but a deployment has changed its result's type";
-            return Err(SqlError::new(code::TRANSACTION_RESOLUTION_UNKNOWN, message).into());
+            let error = SqlError::new(code::TRANSACTION_RESOLUTION_UNKNOWN, message);
+            return Err(error.detail(json::text(&value)).hint(COMMITTED_HINT).into());
         };
         Ok(Completion { rows: rows.into(), tag })
+    }
+
+    /// Returns true if the cluster confirms that the function still has the statement's columns.
+    async fn has_current_columns(&self, prepared: &Prepared, call: &Call) -> bool {
+        let current = self.cancelable(self.login.shared.current_component(&call.component));
+        let Ok(Ok(component)) = current.await else { return false };
+        component.function(call).is_ok_and(|function| check_output(prepared, function).is_ok())
     }
 
     /// Fails unless the client expects the call to commit on its own.

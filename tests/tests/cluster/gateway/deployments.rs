@@ -55,3 +55,23 @@ async fn statement_follows_a_deployment_or_reports_its_changed_result() {
     functions.remove_alias("bank").await.unwrap();
     assert_eq!(driver.values("CALL bank.add('a', 1)").await, "42883");
 }
+
+#[tokio::test]
+async fn repeat_has_null_for_a_field_that_is_newer_than_its_outcome() {
+    let site = Site::start().await;
+    let functions =
+        site.client.functions().allowing(Allow { signatures: true, ..Allow::default() });
+    functions.upload("bank", component("bank")).await.unwrap();
+    let mut driver = site.connect().await;
+    driver.query("CALL bank.open('ada', 10)").await;
+    driver.query("CALL bank.open('ben', 10)").await;
+    let keyed = "CALL bank.transfer('ada', 'ben', 1, idempotency_key => 'rent')";
+    assert_eq!(driver.values(keyed).await, "9,11");
+
+    functions.upload("bank", renamed("bank", "to-balance", "to-capital")).await.unwrap();
+    // A call that does not fit makes the gateway fetch the new signatures.
+    assert_eq!(driver.values("CALL bank.absent()").await, "42883");
+    assert!(driver.query(keyed).await.contains("to_capital"));
+    assert_eq!(driver.row, [Some("9".into()), None]);
+    assert_eq!(driver.values("SELECT bank.balance('ada')").await, "9");
+}
