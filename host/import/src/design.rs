@@ -176,6 +176,9 @@ const REPORT_OMITTED: &str = "
 Write the rules that you need as code in your functions. Strings have no length limit and sort by
 their bytes. So does a column that has become a string: a query must write a constant exactly as the
 dump does, such as `'09:00:00'` for a `time`. A `timestamp without time zone` is taken as UTC.
+
+The manual's page \"Importing a PostgreSQL database\" shows how to continue a sequence, and how to
+replace a unique constraint that is partial or has an expression.
 ";
 
 /// Adds the values of a block to those of its family.
@@ -596,6 +599,21 @@ mod tests {
             "- a_pkey on sales.a: a tag cannot be empty or contain `}`, as code in line 4\n",
         ] {
             assert!(report.contains(text), "{text} is not in {report}");
+        }
+    }
+
+    #[test]
+    fn constraint_that_treats_nulls_as_equal_stays_unique_for_other_values() {
+        for constraint in [
+            "ALTER TABLE ONLY public.a ADD CONSTRAINT one UNIQUE NULLS NOT DISTINCT (id, code);",
+            "CREATE UNIQUE INDEX one ON public.a USING btree (id, code) NULLS NOT DISTINCT;",
+        ] {
+            let table = "CREATE TABLE public.a (id integer NOT NULL, code text);";
+            let dump = format!("-- PostgreSQL database dump\n{table}\n{constraint}\n{FOOTER}");
+            let design = Design::of_dump(dump.as_bytes()).unwrap();
+            let [index] = &design.tables[0].schema.indexes[..] else { panic!("{constraint}") };
+            assert_eq!(index.kind, schema::IndexKind::Unique);
+            assert!(design.report().contains("one on public.a now allows duplicates"));
         }
     }
 

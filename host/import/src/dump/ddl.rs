@@ -414,6 +414,10 @@ impl Definitions {
         match plain_index(name, kind, tokens) {
             Ok(index) => {
                 definition.indexes.push(index);
+                if kind != IndexKind::Plain && tokens.has("nulls not distinct") {
+                    let what = format!("{name} on {table} now allows duplicates that have a null");
+                    self.catalog.omit("unique constraints", what);
+                }
                 if tokens.has("deferrable") {
                     let what = format!("{name} on {table} is checked at each write");
                     self.catalog.omit("deferrable constraints", what);
@@ -444,9 +448,8 @@ fn plain_index(name: &str, kind: IndexKind, mut tokens: Tokens<'_>) -> Result<In
     if tokens.has("where") {
         return Err("it is partial");
     }
-    if tokens.has("nulls not distinct") {
-        return Err("it treats nulls as equal");
-    }
+    // A constraint has this clause before its columns, and an index has it after them.
+    tokens.take("nulls not distinct");
     let mut index = Index { name: name.into(), kind, columns: vec![], descending: vec![] };
     for mut item in tokens.take_list().ok_or("it has no list of columns")? {
         let column = item.take_identifier().ok_or("it has an expression")?;
