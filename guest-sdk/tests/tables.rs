@@ -334,6 +334,22 @@ fn sequence_starts_after_existing_rows_and_never_repeats() {
 }
 
 #[test]
+fn table_whose_key_is_one_integer_has_no_sequence() {
+    #[derive(Table)]
+    #[table(tag = id)]
+    struct Member {
+        id: i64,
+    }
+
+    Harness::new().run(|| {
+        Member { id: 1 }.insert().unwrap();
+        let error = Member::next_id(0).unwrap_err();
+        assert_eq!(error.kind(), TableErrorKind::Invalid);
+        assert!(error.to_string().contains("the whole primary key of member"), "{error}");
+    });
+}
+
+#[test]
 #[should_panic = "use the table API"]
 fn raw_write_to_a_table_is_refused() {
     Harness::new().run(|| store::put("@table/entry/row/{0}", ""));

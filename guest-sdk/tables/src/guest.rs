@@ -326,6 +326,15 @@ impl<'a, S: CallStore> Table<'a, S> {
     fn next_id(&mut self, input: Vec<Value>) -> Result<u64, S::Error> {
         let (Schema { name, fields, key, .. }, [mut tag]) = (self.schema, exactly(input)?);
         layout::conform(fields, &key[0], &mut tag)?;
+        // Each row would have a sequence of its own, whose numbers are the ids of other rows.
+        if key.len() == 1 && field(fields, &key[0])?.ty.integers().is_some() {
+            let message = format!(
+                "a sequence counts within a tag, and the tag {} is the whole primary key of \
+                 {name}; keep the last id in a row of another table, or add a tag to the key",
+                key[0]
+            );
+            return Err(Invalid.error(message).into());
+        }
         let sequence = layout::primary_key(name, SEQUENCES, [&tag])?;
         let stored = self.read(&sequence)?;
         let table = self.store.descriptor(&sequence)?;
