@@ -191,7 +191,7 @@ export function checkNothingOmitted(type: Type, value: any, old: any, path: stri
           checkNothingOmitted(field!, value[key], old[key], `${path}.${key}`);
         } else if (old[key] !== undefined) {
           const remedy = `return its old value, or ${key}: undefined to discard that`;
-          refuse(value, `migrate has omitted ${path}.${key}; ${remedy}`);
+          throw new Refusal(`would lose a value: migrate has omitted ${path}.${key}; ${remedy}`);
         }
       }
   }

@@ -669,7 +669,7 @@ class Source {
           checkNothingOmitted(type!, row[name], old[source], name);
         } else {
           const remedy = `return ${name}: old.${source}, or ${name}: undefined to discard the value`;
-          refuse(row, `migrate has omitted ${name}; ${remedy}`);
+          throw new Refusal(`would lose a value: migrate has omitted ${name}; ${remedy}`);
         }
       }
       return { row, values };

@@ -109,7 +109,7 @@ test('migration that omits a value is refused', async () => {
   const migrate = (title: string, assignee?: string) =>
     harness().call('migrateTicket', { title, assignee });
   await assert.rejects(migrate('spread', 'ann'), /omitted owner; return owner: old.assignee/);
-  await assert.rejects(migrate('forget', 'ann'), /omitted votes/);
+  await assert.rejects(migrate('forget', 'ann'), /would lose a value: migrate has omitted votes/);
   await assert.rejects(migrate('nested'), /omitted notes\[0\].text/);
   await migrate('spread');
   await migrate('discard', 'ann');
