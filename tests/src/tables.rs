@@ -158,9 +158,14 @@ pub async fn release_jobs(client: &Client) {
     store_copies(client, &client.tables().describe(ITEM).await.unwrap()).await;
 }
 
+/// Enough rows that a job takes several steps, at any of which [`stalled_job`] can stop it.
+pub const STALLED_ROWS: u32 = 1_000;
+
 /// Keeps a job from copying rows on the shards other than the first, and returns its number once it
 /// is retrying. It writes descriptors with a later revision until then, because the job replaces
 /// them when it starts to copy. It must therefore be running before the job does.
+///
+/// The job's first step can overtake those writes, so the table needs [`STALLED_ROWS`] rows.
 pub async fn stalled_job(client: &Client) -> u64 {
     let descriptor = later_descriptor(client).await.encode();
     let is_stalled = Cell::new(false);

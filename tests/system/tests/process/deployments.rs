@@ -13,10 +13,11 @@ use aspen_tables::guest::Operation;
 use aspen_testbed::wait_for;
 use aspen_tests::guests;
 use aspen_tests::tables::{
-    INDEXES, ITEM, args, audit, component, execute, key, release_jobs, row, schema, shop,
+    INDEXES, ITEM, STALLED_ROWS, args, audit, component, execute, key, release_jobs, row, schema,
+    shop,
 };
 
-use crate::process::migrations::{STALLED_ROWS, start, start_stalled, start_with_rows};
+use crate::process::migrations::{start, start_stalled, start_with_rows};
 use crate::process::server::{aspen, run};
 use crate::process::tables::{json, write};
 use crate::process::txn::Node;

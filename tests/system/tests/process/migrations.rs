@@ -8,7 +8,7 @@ use aspen_client::{FirstRun, QuotaLimit};
 use aspen_tables::guest::Operation;
 use aspen_testbed::wait_for;
 use aspen_tests::tables::{
-    INDEXES, ITEM, args, audit, component, execute, key, row, schema, stalled_job,
+    INDEXES, ITEM, STALLED_ROWS, args, audit, component, execute, key, row, schema, stalled_job,
 };
 
 use crate::process::javascript::require_node;
@@ -20,9 +20,6 @@ use crate::process::txn::Node;
 fn upload(node: &Node, schema: &Schema) -> String {
     format!("upload {} --name item", write(node, "item.wasm", component(schema)))
 }
-
-/// Enough rows that a job takes many steps, at any of which [`start_stalled`] can stop it.
-pub const STALLED_ROWS: u32 = 1_000;
 
 /// Starts a deployment with a ticket, and returns the client's process once its job is stalled.
 pub fn start_stalled(node: &Node, ticket: impl AsRef<Path>, line: &str) -> Child {

@@ -15,8 +15,8 @@ use aspen_tables::value::Value;
 use aspen_tests::cluster::Cluster;
 use aspen_tests::guests::{self, padded};
 use aspen_tests::tables::{
-    INDEXES, ITEM, args, audit, component, execute, key, release_jobs, row, scan, schema, shop,
-    stalled_job,
+    INDEXES, ITEM, STALLED_ROWS, args, audit, component, execute, key, release_jobs, row, scan,
+    schema, shop, stalled_job,
 };
 use futures::future::{join, join_all, try_join_all};
 
@@ -137,6 +137,17 @@ async fn footprint(client: &Client) -> impl PartialEq + Debug + use<> {
     (keys, tables, client.functions().list().await.unwrap())
 }
 
+/// Starts a cluster whose jobs can be stalled. Most rows are in shop 6, so a job's first step
+/// includes both rows of each earlier shop.
+async fn start_stallable(indexes: &[&str]) -> (Cluster, Client) {
+    let (cluster, client) = start(indexes, 16).await;
+    assert_ne!(client.router().shard(shop(6).as_bytes()).get(), 0, "shard 0 is never stalled");
+    let ids = (22..).step_by(8).take(STALLED_ROWS as usize);
+    let rows = ids.map(|id| named(row(id, "red", None, 1))).collect();
+    assert_eq!(client.tables().import(ITEM, rows, ImportMode::Insert).await.unwrap(), []);
+    (cluster, client)
+}
+
 /// Starts a stalled deployment, and abandons it as a killed client would. Returns its job.
 async fn abandon(client: &Client, schema: &Schema) -> u64 {
     tokio::select! {
@@ -172,7 +183,7 @@ async fn failed_migration_names_its_rows_and_leaves_no_trace() {
 
 #[tokio::test]
 async fn canceled_migration_leaves_no_trace() {
-    let (cluster, client) = start(&INDEXES, 16).await;
+    let (cluster, client) = start_stallable(&INDEXES).await;
     let before = footprint(&client).await;
     let job = abandon(&client, &schema(2, &INDEXES)).await;
     assert_ne!(stored(&client, "new/").await, []);
@@ -220,11 +231,11 @@ async fn forged_row_cannot_free_the_unique_value_of_another_tag() {
 
 #[tokio::test]
 async fn rows_written_during_a_migration_are_validated() {
-    let (cluster, client) = start(&["by_code"], 16).await;
+    let (cluster, client) = start_stallable(&["by_code"]).await;
     let mut next = schema(2, &["by_code"]);
     next.fields[4].ty = Type::U16;
     // These two rows are copied before the job stalls.
-    let id = (0..8).find(|id| client.router().shard(shop(*id).as_bytes()).get() == 0).unwrap();
+    let id = (0..6).find(|id| client.router().shard(shop(*id).as_bytes()).get() == 0).unwrap();
     let write = |id, code, price| execute(&client, id, Upsert, row(id, "red", code, price));
     let job = abandon(&client, &next).await;
     assert_fails(write(id, Some(id + 8), 1).await, ErrorKind::FunctionError, "unique index");
