@@ -111,15 +111,19 @@ async fn diverges_and_is_repaired(leads: bool, has_snapshot: bool) {
     if leads {
         lead(&mut cluster, 0).await;
     }
-    let last = status(&cluster, 0).last.get();
 
+    // The cluster appends entries of its own, for example after an election. Unless it does so
+    // during the second write, these bounds leave only that write's entry.
     client.put("even", "1").await.unwrap();
+    cluster.equal_digests().await;
+    let before = status(&cluster, 0).applied.get();
     client.put("odd", "2").await.unwrap();
+    let after = (0..3).map(|node| status(&cluster, node).last.get()).max().unwrap();
     fill(&client, 20).await;
     until("the victim is found", || status(&cluster, 0).failed.is_some()).await;
     let failed = status(&cluster, 0).failed.unwrap();
-    let found = format!("diverged at entry {}: its digest is ", last + 2);
-    assert!(failed.starts_with(&found), "{failed}, not {found}");
+    let is_at = |entry| failed.starts_with(&format!("diverged at entry {entry}: its digest is "));
+    assert!((before + 1..=after).any(is_at), "{failed}, not after {before} and up to {after}");
     assert!(failed.contains("2 of 3 replicas have"), "{failed}");
 
     // The other replicas advance beyond what the diverged replica could recover from its log.
