@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use aspen_client::{
-    Client, Error, ErrorKind, GuestFault, Key, ReadAt, Transact, Val, Value, WriteOp,
+    Client, Error, ErrorKind, GuestFault, Key, Options, ReadAt, Transact, Val, Value, WriteOp,
 };
 use aspen_core::limits::SESSION_WINDOW;
 use aspen_node::Timing;
@@ -196,7 +196,8 @@ async fn cluster_only_an_administrator_raises_the_fuel_limit_of_an_alias() {
 async fn cluster_calls_that_become_loops_do_not_fill_the_log() {
     const CALLS: u64 = 100;
     let cluster = Cluster::start(1).await;
-    let client = cluster.client().await;
+    // The last call waits for all the others, which can take a minute on a busy machine.
+    let client = cluster.client_with(Options::default().timeout(Duration::from_secs(600))).await;
     let calls = || (0..CALLS).map(|_| ask(&client, How::Call, "work", "run"));
     client.functions().upload("work", component("run", "")).await.unwrap();
     client.functions().set_fuel_limit("work", LOOP_FUEL).await.unwrap();
@@ -215,7 +216,10 @@ async fn cluster_calls_that_become_loops_do_not_fill_the_log() {
     };
     let (ended, before_put) = tokio::join!(futures::future::join_all(calls()), put);
     assert!(before_put < CALLS / 2, "the put waited for {before_put} loops");
-    assert!(ended.into_iter().all(|it| it.unwrap_err().fault() == Some(&GuestFault::OutOfFuel)));
+    for result in ended {
+        let error = result.unwrap_err();
+        assert_eq!(error.fault(), Some(&GuestFault::OutOfFuel), "{error}");
+    }
     assert_eq!(faults().await, CALLS);
     cluster.stop().await;
 }
