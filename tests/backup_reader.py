@@ -13,7 +13,7 @@ import struct
 import sys
 
 RECORD = struct.Struct("<HIQQQQ")
-LEASE = struct.Struct("<QQQBQ")
+LEASE = struct.Struct("<QQQBQQ")
 CHANGE_SET = struct.Struct("<HQQI")
 
 
@@ -74,8 +74,8 @@ def read(directory, time):
     """Returns the records as of a timestamp. Pass None for a backup that is not continuous."""
     manifests = [directory / "manifest.json", *directory.glob("base-*/manifest.json")]
     bases = [(json.loads(path.read_text()), path.parent) for path in manifests if path.exists()]
-    if any(manifest["format"] != 5 for manifest, _ in bases):
-        sys.exit("only format version 5 is supported")
+    if any(manifest["format"] != 6 for manifest, _ in bases):
+        sys.exit("only format version 6 is supported")
     bases = [(it["time"], it, path) for it, path in bases if time is None or it["time"] <= time]
     until, manifest, path = max(bases, key=lambda found: found[0])
     records = base(path, manifest)

@@ -18,10 +18,6 @@ use super::part::{
     LEASE_BYTES, LeaseEntry, PartReader, PartWriter, RECORD_HEAD, number, record_entry,
 };
 
-/// Takes the place of the shard in an entry that repeats the preceding lease under the hash of its
-/// key.
-pub const BY_KEY: ShardId = ShardId::SYSTEM;
-
 /// Size of a change set header in bytes.
 const SET_HEAD: usize = 22;
 

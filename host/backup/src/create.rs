@@ -1,7 +1,7 @@
 //! Online full backups.
 //!
 //! ```text
-//! leases | time T | components | each shard's records as of T, 16 shards at a time | manifest
+//! leases | time T | leases | components | the records as of T, 16 shards at a time | manifest
 //! ```
 //!
 //! Guarantees a consistent snapshot across all shards: complete transactions, their dependencies,
@@ -103,14 +103,16 @@ async fn create_routed(
     }
     // Without a fallback, a disabled change log is an error too.
     if has_history || fallback == Fallback::None {
-        let manifest = begin(client, &files, cluster, true).await?;
-        match finish(client, &files, manifest, rate, progress).await {
+        let made = match begin(client, &files, cluster).await {
+            Ok(manifest) => finish(client, &files, manifest, rate, progress).await,
+            Err(error) => Err(error),
+        };
+        match made {
             Err(error) if fallback == Fallback::SnapshotRead && is_history_unavailable(&error) => {}
             made => return made,
         }
     }
-    let manifest = begin(client, &files, cluster, false).await?;
-    finish_from_view(client, &files, manifest, rate, progress).await
+    create_from_view(client, &files, cluster, rate, progress).await
 }
 
 /// Returns true if a historical read has failed permanently. Writes from any client can cause such
@@ -135,15 +137,25 @@ async fn copy_metadata(
 }
 
 /// Copies all shards in one pass over a snapshot read, which needs no change log.
-async fn finish_from_view(
+async fn create_from_view(
     client: &Client,
     files: &Files,
-    mut manifest: Manifest,
+    cluster: u128,
     rate: Option<u64>,
     progress: &impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
+    Manifest::claim(files)?;
+    let mut leases = ListedLeases::default();
+    let time = leases.list(client).await?;
+    let mut manifest = new_manifest(client, files, cluster, time).await?;
+    // A snapshot read cannot be resumed, so its pending manifest lists no files.
+    manifest.save_pending(files)?;
+
     let options = ScanOptions::default().at(ReadAt::Snapshot);
     let mut scan = client.scan(KeyRange::backed_up(), options).await?;
+    leases.list(client).await?;
+    // Unlike a historical read, a snapshot read does not wait for each shard to reach one time.
+    leases.save(files, &mut manifest, None)?;
     copy_metadata(client, files, &mut manifest).await?;
     // A view expires within minutes, so the copy is not throttled unless the operator sets a rate
     // limit.
@@ -219,41 +231,70 @@ async fn finish(
 }
 
 /// Empties the directory, chooses the backup's timestamp, and saves the leases.
-async fn begin(
+async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest, BackupError> {
+    Manifest::claim(files)?;
+    let mut leases = ListedLeases::default();
+    leases.list(client).await?;
+    // The watermark waits until every shard has applied all changes up to its time.
+    let time = client.watermark(KeyRange::backed_up()).await?.time;
+    leases.list(client).await?;
+
+    let mut manifest = new_manifest(client, files, cluster, time).await?;
+    leases.save(files, &mut manifest, Some(time))?;
+    manifest.save_pending(files)?;
+    Ok(manifest)
+}
+
+/// Returns a manifest that has the cluster's counters, and no files yet.
+async fn new_manifest(
     client: &Client,
     files: &Files,
     cluster: u128,
-    is_historical: bool,
+    time: Timestamp,
 ) -> Result<Manifest, BackupError> {
-    Manifest::claim(files)?;
-    let router = client.router();
     let (last_revision, last_lease) = client.leases().last_issued().await?;
-    // List leases twice, because a lease may be granted or expire while the timestamp is being
-    // chosen.
-    let mut leases: BTreeMap<ShardId, (Timestamp, BTreeMap<_, LeaseImage>)> = BTreeMap::new();
-    let mut time = Timestamp::default();
-    for round in 0..2 {
-        let lists = router.all().map(|shard| client.leases().list(shard, LeaseId::NONE));
-        let lists = try_join_all(lists).await?;
-        for (shard, (now, of_shard)) in router.all().zip(lists) {
-            time = if round == 0 { time.max(now) } else { time };
-            let (_, known) = leases.entry(shard).or_insert((now, BTreeMap::new()));
-            known.extend(of_shard.into_iter().map(|lease| (lease.lease, lease)));
-        }
-    }
-    let mut manifest = Manifest::new(files, cluster, router.shards(), time);
+    let mut manifest = Manifest::new(files, cluster, client.router().shards(), time);
     manifest.last_revision = last_revision.get();
     manifest.last_lease = last_lease.get();
-    for (shard, (shard_time, of_shard)) in leases {
-        // Unlike a historical read, a snapshot read does not wait for each shard to reach `time`.
-        let time = if is_historical { time } else { shard_time };
-        let leases = Some(save_leases(files, shard.get(), of_shard.values(), time)?);
-        manifest.content.insert(shard.get(), ShardContent { leases, ..ShardContent::default() });
-    }
-    // A snapshot read cannot be resumed, so its pending manifest lists no files.
-    let content = if is_historical { manifest.content.clone() } else { BTreeMap::new() };
-    Manifest { content, ..manifest.clone() }.save_pending(files)?;
     Ok(manifest)
+}
+
+/// The leases of a backup. Only the current leases can be listed, so a backup lists them both
+/// before and after the point in time that its records reflect.
+#[derive(Default)]
+struct ListedLeases {
+    /// The time of each shard's first listing, and the leases of all its listings.
+    shards: BTreeMap<ShardId, (Timestamp, BTreeMap<LeaseId, LeaseImage>)>,
+}
+
+impl ListedLeases {
+    /// Adds the current leases. Returns the latest time of any shard.
+    async fn list(&mut self, client: &Client) -> Result<Timestamp, BackupError> {
+        let router = client.router();
+        let lists = router.all().map(|shard| client.leases().list(shard, LeaseId::NONE));
+        let mut latest = Timestamp::default();
+        for (shard, (now, listed)) in router.all().zip(try_join_all(lists).await?) {
+            latest = latest.max(now);
+            let (_, known) = self.shards.entry(shard).or_insert((now, BTreeMap::new()));
+            known.extend(listed.into_iter().map(|lease| (lease.lease, lease)));
+        }
+        Ok(latest)
+    }
+
+    /// Saves the leases as of `time`, or else as of each shard's first listing.
+    fn save(
+        self,
+        files: &Files,
+        manifest: &mut Manifest,
+        time: Option<Timestamp>,
+    ) -> Result<(), BackupError> {
+        for (shard, (listed, leases)) in self.shards {
+            let part = save_leases(files, shard.get(), leases.values(), time.unwrap_or(listed))?;
+            let content = ShardContent { leases: Some(part), ..ShardContent::default() };
+            manifest.content.insert(shard.get(), content);
+        }
+        Ok(())
+    }
 }
 
 /// Copies the records of a shard as of `time`. Returns `None` once `stop` is set.

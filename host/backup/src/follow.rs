@@ -27,7 +27,6 @@ use snafu::{ResultExt, ensure};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
-use super::changes::BY_KEY;
 use super::check::check_base;
 use super::create::{Fallback, create_with, in_background};
 use super::error::*;
@@ -384,7 +383,8 @@ impl Follower<'_> {
         let reshards = reshards.map(|it| (it.time.get(), it.router.shards())).collect();
         let is_quiet = changes.is_empty() && leases.is_none() && metadata == self.metadata;
         let last = Segment { reshards, ..self.last.clone() };
-        self.last = if is_quiet && !last.token.is_empty() {
+        // The remaining times of a segment's leases count from `until`, which must then stay fixed.
+        self.last = if is_quiet && !last.token.is_empty() && last.leases.is_none() {
             // Extend the last segment.
             Segment { until, token, ..last }
         } else {
@@ -439,11 +439,7 @@ impl Follower<'_> {
                         format!("segment-{number}.leases.gz"),
                     )?),
                 };
-                let entry = LeaseEntry::new(&lease, time);
-                file.lease_of(shard, &entry)?;
-                if let Some(hash) = lease.anchor.filter(|_| lease.is_private) {
-                    file.lease_of(BY_KEY, &LeaseEntry { lease: LeaseId::new(hash), ..entry })?;
-                }
+                file.lease_of(shard, &LeaseEntry::new(&lease, time))?;
             }
         }
         self.shared = shared;

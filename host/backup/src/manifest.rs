@@ -13,7 +13,7 @@ use super::files::Files;
 use super::metadata::Metadata;
 
 /// The backup format version that this binary reads and writes.
-pub const FORMAT: u32 = 5;
+pub const FORMAT: u32 = 6;
 
 /// The name of the manifest.
 const COMPLETE: &str = "manifest.json";
@@ -126,8 +126,16 @@ impl Manifest {
         // Write the marker first, so that a crash cannot leave a valid manifest that refers to
         // deleted files.
         files.replace(ABANDONED, &[])?;
-        files.remove(PENDING)?;
-        for file in found.iter().filter(|file| file.file_name() != ABANDONED) {
+        match Manifest::read_pending(files) {
+            // If this attempt fails too, the next one must still know whom to encrypt for.
+            Ok(Some(started)) => {
+                let (content, metadata) = Default::default();
+                write(files, PENDING, &Manifest { content, metadata, ..started })?;
+            }
+            Ok(None) | Err(_) => files.remove(PENDING)?,
+        }
+        found.retain(|file| file.file_name() != ABANDONED && file.file_name() != PENDING);
+        for file in &found {
             if file.path().is_dir() {
                 std::fs::remove_dir_all(file.path())
                     .context(IoSnafu { what: "remove", path: file.path() })?
@@ -271,4 +279,25 @@ pub fn hex(bytes: &[u8]) -> String {
 /// Decodes hex digits into bytes.
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
     data_encoding::HEXLOWER.decode(text.as_bytes()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::files::Keys;
+    use super::*;
+
+    #[test]
+    fn discarded_backup_keeps_its_recipients() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = Files::new(directory.path(), Keys::default());
+        let mut started = Manifest::new(&files, 1, 1, Timestamp::new(1));
+        started.recipients = vec!["a public key".into()];
+        started.add(0, ShardContent::default());
+        started.save_pending(&files).unwrap();
+
+        Manifest::claim(&files).unwrap();
+        let pending = Manifest::read_pending(&files).unwrap().unwrap();
+        assert_eq!(pending.recipients, started.recipients);
+        assert!(pending.content.is_empty(), "it must not be resumed");
+    }
 }

@@ -22,7 +22,7 @@ use aspen_core::placement::{ShardRouter, descriptor_key, is_descriptor_key, tabl
 use aspen_core::state::{Catalog, CatalogItem, LeaseImage};
 use aspen_core::view::{Alias, Record};
 
-use super::changes::{BY_KEY, SavedChange, SavedSet};
+use super::changes::{SavedChange, SavedSet};
 use super::error::*;
 use super::hash::RecordsHash;
 use super::manifest::{Manifest, Totals};
@@ -156,8 +156,8 @@ pub struct Reader {
     /// The new cluster's starting counters.
     floors: Floors,
     leases: BTreeMap<(ShardId, LeaseId), LeaseEntry>,
-    /// The TTLs that a reshard has moved, by the hashes of their keys, with their new shards.
-    moved_ttls: HashMap<u64, (ShardId, LeaseEntry)>,
+    /// The latest TTL of each key, by the key's hash, as its position in `leases`.
+    ttls: HashMap<u64, (ShardId, LeaseId)>,
     /// Keys whose lease or TTL expired shortly after the restore time, with their expiry times.
     ends: HashMap<Key, Timestamp>,
     /// The last lease number assigned on each shard.
@@ -188,7 +188,7 @@ impl Reader {
             is_same,
             floors,
             leases,
-            moved_ttls: HashMap::new(),
+            ttls: HashMap::new(),
             ends,
             next_lease,
             renumbered,
@@ -260,6 +260,7 @@ impl Reader {
 
     /// Reads the leases and sends to the new cluster the ones that clients refer to by ID.
     fn read_leases(&mut self) -> Result<(), BackupError> {
+        let base_time = self.restore_point.manifest.time;
         // An earlier reshard may have moved a lease away from the shard in its ID.
         let mut moved = HashMap::new();
         for (shard, content) in &self.restore_point.manifest.content {
@@ -267,7 +268,10 @@ impl Reader {
             let Some(part) = &content.leases else { continue };
             let mut reader = PartReader::open(&self.restore_point.base, part)?;
             while let Some(lease) = reader.lease()? {
-                let lease = self.as_of_time(lease, self.restore_point.manifest.time);
+                if lease.is_private && !self.is_overdue(&lease, base_time) {
+                    self.ttls.insert(lease.key_hash, (shard, lease.lease));
+                }
+                let lease = self.as_of_time(lease, base_time);
                 self.leases.insert(listed_as(shard, lease.lease), lease);
                 moved.extend(
                     lease.lease.shard().filter(|it| *it != shard).map(|_| (lease.lease, shard)),
@@ -277,15 +281,15 @@ impl Reader {
         for segment in self.restore_point.segments.iter().rev() {
             let Some(part) = &segment.leases else { continue };
             let mut reader = PartReader::open(&self.restore_point.changes, part)?;
-            let mut previous = None;
             while let Some((shard, lease)) = reader.lease_of()? {
-                let lease = self.as_of_time(lease, segment.until);
-                if shard == BY_KEY {
-                    self.moved_ttls.extend(previous.map(|it| (lease.lease.get(), it)));
-                } else {
-                    previous = Some((shard, lease));
-                    self.leases.insert(listed_as(shard, lease.lease), lease);
+                // The first segment may be older than the full backup.
+                let is_latest =
+                    segment.until >= base_time || !self.ttls.contains_key(&lease.key_hash);
+                if lease.is_private && is_latest && !self.is_overdue(&lease, segment.until) {
+                    self.ttls.insert(lease.key_hash, (shard, lease.lease));
                 }
+                let lease = self.as_of_time(lease, segment.until);
+                self.leases.insert(listed_as(shard, lease.lease), lease);
             }
         }
         let shared = self.leases.iter().filter(|(_, lease)| self.is_same && !lease.is_private);
@@ -352,29 +356,46 @@ impl Reader {
     fn as_of_time(&self, lease: LeaseEntry, listed: u64) -> LeaseEntry {
         let due = listed.saturating_add(lease.left_ms);
         let time = self.restore_point.time.get();
-        let left_ms = if due.saturating_add(EXPIRY_LAG_MS) < time {
+        let left_ms = if self.is_overdue(&lease, listed) {
             lease.ttl_ms
         } else {
-            due.saturating_sub(time)
+            // The lease may have been granted after that time.
+            due.saturating_sub(time).min(lease.ttl_ms)
         };
         LeaseEntry { left_ms, ..lease }
     }
 
-    /// Returns a lease as of the restore time. A lease that began and ended between two listings
-    /// appears in neither, so its duration is known only if its expiry deleted the key.
+    /// True if a lease that was saved at `listed` has ended or been extended by the restore time.
+    fn is_overdue(&self, lease: &LeaseEntry, listed: u64) -> bool {
+        let due = listed.saturating_add(lease.left_ms);
+        due.saturating_add(EXPIRY_LAG_MS) < self.restore_point.time.get()
+    }
+
+    /// Returns a key's lease as of the restore time. A lease that began and ended between two
+    /// listings appears in neither, so its duration is inferred.
     fn lease(&self, shard: ShardId, key: &Key, lease: LeaseId) -> LeaseEntry {
+        if let Some(listed) = self.leases.get(&listed_as(shard, lease)) {
+            return *listed;
+        }
+
         let is_private = lease.shard().is_none();
         let ended = self.ends.get(key).map(|end| end.since(self.restore_point.time));
-        let moved = || {
-            let found = self.moved_ttls.get(&LeaseImage::key_hash(key));
-            let (to, entry) = found.filter(|_| is_private && ended.is_none())?;
-            let is_rewritten = *to == shard && lease > entry.lease;
-            (!is_rewritten).then_some(LeaseEntry { lease, ..*entry })
-        };
+        let key_hash = LeaseImage::key_hash(key);
+        // A TTL gets another ID when a reshard moves its key, and when a write renews it.
+        if is_private
+            && ended.is_none()
+            && let Some(position) = self.ttls.get(&key_hash)
+            && let Some(other) = self.leases.get(position)
+        {
+            // An earlier TTL of the key says nothing about this one.
+            let is_earlier = position.0 == shard && other.lease < lease;
+            if !is_earlier {
+                return LeaseEntry { lease, ..*other };
+            }
+        }
+
         let left_ms = ended.unwrap_or(UNLISTED_MS).max(1);
-        let unlisted =
-            LeaseEntry { lease, ttl_ms: left_ms, left_ms, is_private, owner: Owner::ADMIN };
-        self.leases.get(&listed_as(shard, lease)).copied().or_else(moved).unwrap_or(unlisted)
+        LeaseEntry { lease, ttl_ms: left_ms, left_ms, is_private, owner: Owner::ADMIN, key_hash }
     }
 
     fn part(&mut self, shard: ShardId) -> &mut (RestoredPart, usize) {
@@ -400,7 +421,7 @@ fn listed_as(shard: ShardId, lease: LeaseId) -> (ShardId, LeaseId) {
 /// Converts a lease for the new cluster. Leases that clients keep alive get their full TTL again,
 /// because clients need time to find the new cluster.
 fn image(lease: &LeaseEntry) -> LeaseImage {
-    let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = *lease;
+    let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner, key_hash: _ } = *lease;
     let left_ms = if is_private { left_ms } else { ttl_ms };
     let left_ms = if is_injected(Bug::EndLeases) { 0 } else { left_ms };
     LeaseImage {

@@ -3,7 +3,8 @@
 //! ```text
 //! record   u16 key length | u32 value length | u64 version | u64 create revision |
 //!          u64 mod revision | u64 lease | key | value
-//! lease    u64 lease | u64 TTL in ms | u64 time left in ms | u8 1 if private to one key
+//! lease    u64 lease | u64 TTL in ms | u64 time left in ms | u8 1 if private to one key |
+//!          u64 owner | u64 hash of that key
 //! ```
 //!
 //! Numbers are little-endian; files are gzip (RFC 1952). Guarantees that reading a corrupt file
@@ -34,7 +35,7 @@ const PART_BYTES: u64 = 64 << 20;
 pub const RECORD_HEAD: usize = 38;
 
 /// Size of an encoded lease in bytes.
-pub const LEASE_BYTES: usize = 33;
+pub const LEASE_BYTES: usize = 41;
 
 /// A lease as stored in a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,21 +47,25 @@ pub struct LeaseEntry {
     /// True if the lease implements a key's TTL.
     pub is_private: bool,
     pub owner: Owner,
+    /// The [hash](LeaseImage::key_hash) of the key whose TTL this is, or 0.
+    pub key_hash: u64,
 }
 
 impl LeaseEntry {
     /// Describes a lease as of `time`.
     pub fn new(lease: &LeaseImage, time: Timestamp) -> LeaseEntry {
-        let LeaseImage { lease, ttl_ms, due, is_private, owner, anchor: _ } = *lease;
-        LeaseEntry { lease, ttl_ms, left_ms: due.since(time), is_private, owner }
+        let LeaseImage { lease, ttl_ms, due, is_private, owner, anchor } = *lease;
+        let key_hash = anchor.filter(|_| is_private).unwrap_or(0);
+        LeaseEntry { lease, ttl_ms, left_ms: due.since(time), is_private, owner, key_hash }
     }
 
     /// Encodes the lease in the file format.
     pub fn to_bytes(self) -> Vec<u8> {
-        let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = self;
+        let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner, key_hash } = self;
         let mut bytes = [lease.get(), ttl_ms, left_ms].map(u64::to_le_bytes).concat();
         bytes.push(u8::from(is_private));
         bytes.extend(owner.get().to_le_bytes());
+        bytes.extend(key_hash.to_le_bytes());
         bytes
     }
 
@@ -72,6 +77,7 @@ impl LeaseEntry {
             left_ms: number(bytes, 16),
             is_private: bytes[24] != 0,
             owner: Owner::new(number(bytes, 25)),
+            key_hash: number(bytes, 33),
         }
     }
 }

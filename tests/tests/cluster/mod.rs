@@ -3,6 +3,7 @@
 //! Tests that kill real processes are in `tests/system/tests`.
 
 mod access;
+mod backups;
 mod batches;
 mod changes;
 mod clients;

@@ -82,13 +82,7 @@ fn attach<S: State>(state: &mut S, key: &Key, lease: LeaseId, private: &[LeaseIm
     }
     let leases = &mut state.resident_mut().leases;
     match known {
-        Some(image) => {
-            leases.import(LeaseImage {
-                lease: id,
-                anchor: Some(LeaseImage::key_hash(key)),
-                ..image
-            });
-        }
+        Some(image) => leases.import(LeaseImage { lease: id, ..image }),
         None => leases.reserve(id, is_private, Owner::ADMIN),
     }
     leases.attach(id, key);

@@ -114,14 +114,14 @@ pub struct LeaseImage {
     pub is_private: bool,
     /// Only this owner and administrators may renew or revoke the lease, or attach keys to it.
     pub owner: Owner,
-    /// The tag hash that a reshard follows while the lease has no keys. A private lease that a
-    /// reshard has moved stores the [hash](Self::key_hash) of its key here.
+    /// The tag hash that a reshard follows while the lease has no keys. In a listing for a client,
+    /// a private lease has the [hash](Self::key_hash) of its key here.
     pub anchor: Option<u64>,
 }
 
 impl LeaseImage {
-    /// Returns the SeaHash of a key. A backup finds the key's TTL by it, because a private lease
-    /// gets another id with every move, and the key's last change may name any of them.
+    /// Returns the SeaHash of a key. A restore finds the key's TTL by it, because a private lease
+    /// gets another id with every write and move, and a backup does not list all of them.
     pub fn key_hash(key: &Key) -> u64 {
         seahash::hash(key.as_bytes())
     }

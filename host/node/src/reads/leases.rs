@@ -4,7 +4,7 @@
 
 use aspen_core::ids::{LeaseId, ShardId};
 use aspen_core::limits::SCAN_ENTRIES_MAX;
-use aspen_core::state::{Header, Resident};
+use aspen_core::state::{Header, LeaseImage, Resident};
 use aspen_core::view::View;
 use aspen_protocol::{Consistency, ErrorReply, LeaseInfo, LeasePage};
 
@@ -21,7 +21,10 @@ pub async fn leases(
     let time = replica.now();
     let inspect = move |_: &dyn View, resident: &Resident, header: Header| {
         let mut left = resident.leases.after(after);
-        let leases = left.by_ref().take(SCAN_ENTRIES_MAX).copied().collect();
+        let mut leases: Vec<_> = left.by_ref().take(SCAN_ENTRIES_MAX).copied().collect();
+        for image in leases.iter_mut().filter(|image| image.is_private) {
+            image.anchor = resident.leases.keys(image.lease).next().map(LeaseImage::key_hash);
+        }
         let time = time.max(header.clock);
         let more = left.next().is_some();
         let Header { revision, last_lease, .. } = header;
