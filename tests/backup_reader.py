@@ -13,7 +13,7 @@ import struct
 import sys
 
 RECORD = struct.Struct("<HIQQQQ")
-LEASE = struct.Struct("<QQQBQQ")
+LEASE = struct.Struct("<QQQBQ")
 CHANGE_SET = struct.Struct("<HQQI")
 
 
@@ -62,9 +62,12 @@ def change(records, data, since, time):
         for _ in range(count):
             kind = data[at]
             key, after, at = record(data, at + 1)
+            if after[4] != 0:
+                assert LEASE.unpack_from(data, at)[0] == after[4], key
+                at += LEASE.size
             if not since < changed <= time:
                 continue
-            if kind in (0, 3):
+            if kind == 0:
                 records.pop(key, None)
             else:
                 records[key] = after if kind == 1 else (records[key][0], *after[1:])
@@ -74,8 +77,8 @@ def read(directory, time):
     """Returns the records as of a timestamp. Pass None for a backup that is not continuous."""
     manifests = [directory / "manifest.json", *directory.glob("base-*/manifest.json")]
     bases = [(json.loads(path.read_text()), path.parent) for path in manifests if path.exists()]
-    if any(manifest["format"] != 6 for manifest, _ in bases):
-        sys.exit("only format version 6 is supported")
+    if any(manifest["format"] != 7 for manifest, _ in bases):
+        sys.exit("only format version 7 is supported")
     bases = [(it["time"], it, path) for it, path in bases if time is None or it["time"] <= time]
     until, manifest, path = max(bases, key=lambda found: found[0])
     records = base(path, manifest)

@@ -363,7 +363,7 @@ impl Hostile {
         let (after, time) = (Revision::new(number), Timestamp::new(number));
         let from =
             self.pick(&[ChangesFrom::Start, ChangesFrom::After(after), ChangesFrom::Time(time)]);
-        match self.choices.below(8) {
+        match self.choices.below(9) {
             0 => Request::Get { shard: self.shard(&key), keys: vec![key], reads, consistency },
             1 | 2 => Request::Scan(ScanRequest {
                 shard,
@@ -389,6 +389,7 @@ impl Hostile {
             }),
             5 => Request::OpenView { shard, range },
             6 => Request::OpenHistorical { shard, range, at: self.at() },
+            7 => Request::LeaseOfKey { shard: self.shard(&key), key },
             _ => Request::Watermark { shard, range, time },
         }
     }
@@ -412,7 +413,7 @@ impl Hostile {
             Request::Components,
             Request::CloseView { view },
             Request::Lease { shard: lease.shard().unwrap_or(shard), lease },
-            Request::Leases { shard, after: lease },
+            Request::Leases { shard, after: lease, view: Some(view) },
             Request::Describe { component: ComponentRef::Hash(component) },
             Request::History { name: name("vault") },
             Request::Component { component, offset: number },

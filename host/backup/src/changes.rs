@@ -2,15 +2,16 @@
 //!
 //! ```text
 //! change set   u16 shard | u64 revision | u64 commit time in ms | u32 number of changes | changes
-//! change       u8 kind: see `SavedChange` | record: see `part.rs`
+//! change       u8 kind: see `SavedChange` | record | its lease, if it has one: see `part.rs`
 //! lease        u16 shard | lease: see `part.rs`
 //! ```
 //!
 //! Numbers are little-endian. Out of scope: previous values and causes, which a restore does not
 //! need.
 
-use aspen_core::change::{Cause, Change, ChangeSet, Image};
-use aspen_core::ids::{Revision, ShardId, Timestamp};
+use aspen_client::{Error, ErrorKind};
+use aspen_core::change::{Change, ChangeSet, Image};
+use aspen_core::ids::{LeaseId, Revision, ShardId, Timestamp};
 use aspen_core::key::Key;
 
 use super::error::BackupError;
@@ -36,9 +37,8 @@ pub enum SavedChange {
     /// 0: the key was removed.
     Removed,
     /// 1: the key was written; 2: it was written with an unchanged value, which the image omits.
-    Written(Image),
-    /// 3: the key was removed because its lease or TTL expired.
-    Ended,
+    /// The remaining time of its lease counts from the commit time.
+    Written(Image, Option<LeaseEntry>),
 }
 
 impl PartWriter {
@@ -48,10 +48,9 @@ impl PartWriter {
         entry.extend_from_slice(&set.revision.get().to_le_bytes());
         entry.extend_from_slice(&set.time.get().to_le_bytes());
         entry.extend_from_slice(&(set.changes.len() as u32).to_le_bytes());
-        for Change { key, before: _, after } in &set.changes {
+        for Change { key, before: _, after, terms } in &set.changes {
             let value = after.as_ref().and_then(|image| image.value.as_ref());
             entry.push(match after {
-                None if set.cause == Cause::Expiry => 3,
                 None => 0,
                 Some(_) if value.is_some() => 1,
                 Some(_) => 2,
@@ -62,6 +61,13 @@ impl PartWriter {
             });
             let value = value.map_or(&[][..], |value| value.as_bytes());
             entry.extend_from_slice(&record_entry(key, value, numbers));
+            if let Some(image) = after
+                && image.lease != LeaseId::NONE
+            {
+                let message = "a change lacks the terms of its lease";
+                let terms = terms.ok_or_else(|| Error::new(ErrorKind::Internal, message))?;
+                entry.extend(LeaseEntry::new(image.lease, terms, set.time).to_bytes());
+            }
         }
         self.add(&entry)
     }
@@ -88,13 +94,18 @@ impl PartReader {
             let [kind, record @ ..] = head;
             let (key, record) = self.rest_of_record(record)?;
             let image = Image::from(&record);
+            let mut lease = None;
+            if record.lease != LeaseId::NONE {
+                let mut bytes = [0; LEASE_BYTES];
+                self.fill(&mut bytes)?;
+                lease = Some(LeaseEntry::from_bytes(&bytes));
+            }
             changes.push((
                 key,
                 match kind {
                     0 => SavedChange::Removed,
-                    1 => SavedChange::Written(image),
-                    2 => SavedChange::Written(Image { value: None, ..image }),
-                    3 => SavedChange::Ended,
+                    1 => SavedChange::Written(image, lease),
+                    2 => SavedChange::Written(Image { value: None, ..image }, lease),
                     _ => return self.corrupt("unknown change type"),
                 },
             ));

@@ -1,7 +1,7 @@
 //! Online full backups.
 //!
 //! ```text
-//! leases | time T | leases | components | the records as of T, 16 shards at a time | manifest
+//! leases | time T | components | the records as of T, 16 shards at a time | manifest
 //! ```
 //!
 //! Guarantees a consistent snapshot across all shards: complete transactions, their dependencies,
@@ -15,9 +15,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aspen_client::{
-    Client, Error, ErrorKind, Item, KeyRange, ReadAt, ScanOptions, ShardId, Timestamp,
+    Client, Error, ErrorKind, Item, KeyRange, ReadAt, ScanOptions, ShardId, Timestamp, WatchOptions,
 };
 use aspen_core::bug::{Bug, is_injected};
+use aspen_core::change::LeaseTerms;
 use aspen_core::ids::{LeaseId, Revision};
 use aspen_core::state::LeaseImage;
 use futures::future::try_join_all;
@@ -145,22 +146,23 @@ async fn create_from_view(
     progress: &impl Fn(Totals),
 ) -> Result<Manifest, BackupError> {
     Manifest::claim(files)?;
-    let mut leases = ListedLeases::default();
-    let time = leases.list(client).await?;
+    let router = client.router();
+    let time = client.latest_time(&Vec::from_iter(router.all())).await?;
     let mut manifest = new_manifest(client, files, cluster, time).await?;
     // A snapshot read cannot be resumed, so its pending manifest lists no files.
     manifest.save_pending(files)?;
 
     let options = ScanOptions::default().at(ReadAt::Snapshot);
     let mut scan = client.scan(KeyRange::backed_up(), options).await?;
-    leases.list(client).await?;
-    // Unlike a historical read, a snapshot read does not wait for each shard to reach one time.
-    leases.save(files, &mut manifest, None)?;
+    let lists = try_join_all(router.all().map(|shard| scan.leases(shard)));
+    for (shard, (now, leases)) in router.all().zip(lists.await.context(NoHistorySnafu)?) {
+        // Unlike a historical read, a snapshot read does not wait for each shard to reach one time.
+        add_leases(files, &mut manifest, shard, terms_by_id(leases), now)?;
+    }
     copy_metadata(client, files, &mut manifest).await?;
     // A view expires within minutes, so the copy is not throttled unless the operator sets a rate
     // limit.
     let throttle = Throttle::new(client, rate.or(Some(u64::MAX)));
-    let router = client.router();
     let mut shards: Vec<_> =
         (0..manifest.shards).map(|shard| ShardCopy::new(files, shard)).collect();
     while let Some(items) = scan.next_page().await.context(NoHistorySnafu)? {
@@ -231,16 +233,39 @@ async fn finish(
 }
 
 /// Empties the directory, chooses the backup's timestamp, and saves the leases.
+///
+/// Only the current leases can be listed, so the timestamp follows the listing. The change log
+/// supplies the leases of the keys that were written in between.
 async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest, BackupError> {
     Manifest::claim(files)?;
-    let mut leases = ListedLeases::default();
-    leases.list(client).await?;
+    let options = WatchOptions::default().keys_only(true);
+    let mut watch = client.watch(KeyRange::backed_up(), options).await?;
+
+    let router = client.router();
+    let lists = router.all().map(|shard| client.leases().list(shard, LeaseId::NONE));
+    let mut leases = BTreeMap::new();
+    for (shard, (_, listed)) in router.all().zip(try_join_all(lists).await?) {
+        leases.insert(shard, terms_by_id(listed));
+    }
+
     // The watermark waits until every shard has applied all changes up to its time.
-    let time = client.watermark(KeyRange::backed_up()).await?.time;
-    leases.list(client).await?;
+    let watermark = client.watermark(KeyRange::backed_up()).await?;
+    let time = watermark.time;
+    while let Some(set) = watch.recv_until(&watermark).await? {
+        // Only a reshard adds a shard, and the backup then starts again.
+        let Some(known) = leases.get_mut(&set.shard) else { continue };
+        for change in set.changes.iter().filter(|_| set.time <= time) {
+            if let (Some(after), Some(terms)) = (&change.after, change.terms) {
+                known.entry(after.lease).or_insert(terms);
+            }
+        }
+    }
+    drop(watch);
 
     let mut manifest = new_manifest(client, files, cluster, time).await?;
-    leases.save(files, &mut manifest, Some(time))?;
+    for (shard, leases) in leases {
+        add_leases(files, &mut manifest, shard, leases, time)?;
+    }
     manifest.save_pending(files)?;
     Ok(manifest)
 }
@@ -259,42 +284,22 @@ async fn new_manifest(
     Ok(manifest)
 }
 
-/// The leases of a backup. Only the current leases can be listed, so a backup lists them both
-/// before and after the point in time that its records reflect.
-#[derive(Default)]
-struct ListedLeases {
-    /// The time of each shard's first listing, and the leases of all its listings.
-    shards: BTreeMap<ShardId, (Timestamp, BTreeMap<LeaseId, LeaseImage>)>,
+/// Returns the terms of each lease.
+pub fn terms_by_id(leases: impl IntoIterator<Item = LeaseImage>) -> BTreeMap<LeaseId, LeaseTerms> {
+    leases.into_iter().map(|image| (image.lease, image.terms())).collect()
 }
 
-impl ListedLeases {
-    /// Adds the current leases. Returns the latest time of any shard.
-    async fn list(&mut self, client: &Client) -> Result<Timestamp, BackupError> {
-        let router = client.router();
-        let lists = router.all().map(|shard| client.leases().list(shard, LeaseId::NONE));
-        let mut latest = Timestamp::default();
-        for (shard, (now, listed)) in router.all().zip(try_join_all(lists).await?) {
-            latest = latest.max(now);
-            let (_, known) = self.shards.entry(shard).or_insert((now, BTreeMap::new()));
-            known.extend(listed.into_iter().map(|lease| (lease.lease, lease)));
-        }
-        Ok(latest)
-    }
-
-    /// Saves the leases as of `time`, or else as of each shard's first listing.
-    fn save(
-        self,
-        files: &Files,
-        manifest: &mut Manifest,
-        time: Option<Timestamp>,
-    ) -> Result<(), BackupError> {
-        for (shard, (listed, leases)) in self.shards {
-            let part = save_leases(files, shard.get(), leases.values(), time.unwrap_or(listed))?;
-            let content = ShardContent { leases: Some(part), ..ShardContent::default() };
-            manifest.content.insert(shard.get(), content);
-        }
-        Ok(())
-    }
+/// Saves a shard's leases, and adds their file to the manifest.
+fn add_leases(
+    files: &Files,
+    manifest: &mut Manifest,
+    shard: ShardId,
+    leases: BTreeMap<LeaseId, LeaseTerms>,
+    time: Timestamp,
+) -> Result<(), BackupError> {
+    let leases = Some(save_leases(files, shard.get(), leases, time)?);
+    manifest.content.insert(shard.get(), ShardContent { leases, ..ShardContent::default() });
+    Ok(())
 }
 
 /// Copies the records of a shard as of `time`. Returns `None` once `stop` is set.
@@ -367,14 +372,16 @@ impl ShardCopy {
 }
 
 /// Saves a shard's leases with the time that they have left at `time`.
-pub fn save_leases<'a>(
+pub fn save_leases(
     files: &Files,
     shard: u16,
-    mut leases: impl Iterator<Item = &'a LeaseImage>,
+    leases: BTreeMap<LeaseId, LeaseTerms>,
     time: Timestamp,
 ) -> Result<Part, BackupError> {
     let mut file = PartWriter::create(files, format!("shard-{shard}.leases.gz"))?;
-    leases.try_for_each(|lease| file.add(&LeaseEntry::new(lease, time).to_bytes()))?;
+    for (lease, terms) in leases {
+        file.add(&LeaseEntry::new(lease, terms, time).to_bytes())?;
+    }
     file.finish()
 }
 

@@ -10,7 +10,7 @@
 //! triggers a new base backup, as does the loss of files from the directory.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -282,10 +282,8 @@ struct Follower<'a> {
     last: Segment,
     /// The metadata of the last segment of this run.
     metadata: Metadata,
-    /// The leases already saved in this run: the last TTL lease on each shard, and the shared
-    /// leases.
-    private: BTreeMap<ShardId, LeaseId>,
-    shared: BTreeSet<LeaseId>,
+    /// The leases of the last listing, all of which this run has saved.
+    leases: BTreeSet<LeaseId>,
     /// The layout under which those leases were listed.
     router: ShardRouter,
 }
@@ -303,7 +301,7 @@ impl Follower<'_> {
         let number = numbers(&files)?.last().copied().unwrap_or(0);
         let last = Segment::read(&files, number).ok().filter(|_| !progress.is_broken.get());
         let from = |from| client.watch(KeyRange::backed_up(), WatchOptions::default().from(from));
-        let (metadata, private, shared, router) = Default::default();
+        let (metadata, leases, router) = Default::default();
         if let Some((token, last)) = last.and_then(|last| Some((last.token.parse().ok()?, last))) {
             let is_expired = is_injected(Bug::ForgetStart);
             match from(if is_expired { WatchFrom::Now } else { WatchFrom::Token(token) }).await {
@@ -311,16 +309,7 @@ impl Follower<'_> {
                 watch => {
                     let watch = watch?;
                     progress.since.set(Some(Timestamp::default()));
-                    return Ok(Follower {
-                        client,
-                        files,
-                        watch,
-                        last,
-                        metadata,
-                        private,
-                        shared,
-                        router,
-                    });
+                    return Ok(Follower { client, files, watch, last, metadata, leases, router });
                 }
             }
         }
@@ -329,7 +318,7 @@ impl Follower<'_> {
         let last = Segment { recipients: files.recipients(), ..first };
         progress.since.set(Some(since));
         progress.is_broken.set(false);
-        Ok(Follower { client, files, watch, last, metadata, private, shared, router })
+        Ok(Follower { client, files, watch, last, metadata, leases, router })
     }
 
     /// Saves segments periodically until the chain is broken. Saves a final segment when `stop`
@@ -376,15 +365,14 @@ impl Follower<'_> {
         }
         let changes = write(parts, batch).await?.finish()?;
         let change_sets = changes.iter().map(|part| part.entries).sum();
-        let leases = self.leases(number, mark.time).await?;
+        let leases = self.save_leases(number, mark.time).await?;
         let token = self.watch.token().to_string();
         let until = mark.time.get();
         let reshards = self.client.layouts().into_iter().skip(1);
         let reshards = reshards.map(|it| (it.time.get(), it.router.shards())).collect();
         let is_quiet = changes.is_empty() && leases.is_none() && metadata == self.metadata;
         let last = Segment { reshards, ..self.last.clone() };
-        // The remaining times of a segment's leases count from `until`, which must then stay fixed.
-        self.last = if is_quiet && !last.token.is_empty() && last.leases.is_none() {
+        self.last = if is_quiet && !last.token.is_empty() {
             // Extend the last segment.
             Segment { until, token, ..last }
         } else {
@@ -399,51 +387,47 @@ impl Follower<'_> {
         Ok(change_sets)
     }
 
-    /// Saves the leases that are not in an earlier segment.
-    async fn leases(&mut self, number: u64, time: Timestamp) -> Result<Option<Part>, BackupError> {
-        let mut file = None;
-        let mut shared = BTreeSet::new();
-        let (client, known) = (self.client, (self.router, &self.private));
-        let lists = client.rerouting(|client| async move {
+    /// Saves the leases that clients refer to, unless an earlier segment has them. A write is saved
+    /// with its lease, so this matters only for the leases without keys.
+    async fn save_leases(
+        &mut self,
+        number: u64,
+        time: Timestamp,
+    ) -> Result<Option<Part>, BackupError> {
+        // The IDs of TTLs have no shard, so they precede this one.
+        let after = LeaseId::NONE.on(ShardId::new(0));
+        let lists = self.client.rerouting(|client| async move {
             let mut lists = vec![];
             for shard in client.router().all() {
-                let last = known.1.get(&shard).filter(|_| known.0 == client.router());
-                lists.push((
-                    shard,
-                    client.leases().list(shard, last.copied().unwrap_or_default()).await?.1,
-                ));
+                lists.push((shard, client.leases().list(shard, after).await?.1));
             }
             Ok((client.router(), lists))
         });
         let (router, lists) = lists.await?;
-        // A reshard moves leases, and gives those of TTLs other ids.
+        // A reshard moves leases.
         if std::mem::replace(&mut self.router, router) != router {
-            self.private.clear();
-            self.shared.clear();
+            self.leases.clear();
         }
+
+        let mut new = vec![];
+        let mut listed = BTreeSet::new();
         for (shard, leases) in lists {
-            let last = self.private.entry(shard).or_default();
-            for lease in leases {
-                // Leases with a shard in their ID are listed last, regardless of the cursor.
-                let is_known = match lease.lease.shard() {
-                    Some(_) => shared.insert(lease.lease) && self.shared.contains(&lease.lease),
-                    None => std::mem::replace(last, lease.lease) == lease.lease,
-                };
-                if is_known {
-                    continue;
+            for image in leases {
+                listed.insert(image.lease);
+                if !self.leases.contains(&image.lease) {
+                    new.push((shard, LeaseEntry::new(image.lease, image.terms(), time)));
                 }
-                let file = match &mut file {
-                    Some(file) => file,
-                    None => file.insert(PartWriter::create(
-                        &self.files,
-                        format!("segment-{number}.leases.gz"),
-                    )?),
-                };
-                file.lease_of(shard, &LeaseEntry::new(&lease, time))?;
             }
         }
-        self.shared = shared;
-        file.map(PartWriter::finish).transpose()
+        self.leases = listed;
+        if new.is_empty() {
+            return Ok(None);
+        }
+        let mut file = PartWriter::create(&self.files, format!("segment-{number}.leases.gz"))?;
+        for (shard, lease) in new {
+            file.lease_of(shard, &lease)?;
+        }
+        file.finish().map(Some)
     }
 }
 

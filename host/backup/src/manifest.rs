@@ -13,7 +13,7 @@ use super::files::Files;
 use super::metadata::Metadata;
 
 /// The backup format version that this binary reads and writes.
-pub const FORMAT: u32 = 6;
+pub const FORMAT: u32 = 7;
 
 /// The name of the manifest.
 const COMPLETE: &str = "manifest.json";

@@ -16,8 +16,8 @@ use aspen_client::{Error, ErrorKind};
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::Image;
 use aspen_core::entry::RestoredPart;
-use aspen_core::ids::{LeaseId, Name, Owner, Revision, ShardId, Timestamp};
-use aspen_core::key::{Key, is_internal};
+use aspen_core::ids::{LeaseId, Name, Revision, ShardId, Timestamp};
+use aspen_core::key::{Key, Value, is_internal};
 use aspen_core::placement::{ShardRouter, descriptor_key, is_descriptor_key, table_name};
 use aspen_core::state::{Catalog, CatalogItem, LeaseImage};
 use aspen_core::view::{Alias, Record};
@@ -39,47 +39,45 @@ const PART_RECORDS: usize = 4_096;
 /// separately from their keys are counted.
 const PART_LEASES: usize = 32_768;
 
-/// Maximum expected expiry delay in milliseconds. A lease that outlived its deadline by more than
-/// this delay is assumed to have been extended, as happens when a shard loses its leader.
-const EXPIRY_LAG_MS: u64 = 10_000;
+/// A record, and its lease as of the restore time.
+type Leased<T> = (T, Option<LeaseEntry>);
 
-/// The remaining time assumed for a lease of unknown duration, in milliseconds.
-const UNLISTED_MS: u64 = 600_000;
-
-/// The keys that changed since the full backup.
+/// The keys that changed since the full backup. A key maps to its newest state while its value has
+/// yet to be found in an older change.
 #[derive(Default)]
-struct ChangedKeys(HashMap<Key, Option<Image>>);
+struct ChangedKeys(HashMap<Key, Option<Box<Leased<Image>>>>);
 
 impl ChangedKeys {
-    /// Processes a change to `key`. Changes must be supplied from newest to oldest. Returns the
-    /// key's record as of the restore time, if the key existed then and this change supplies its
-    /// value.
-    fn older(&mut self, key: &Key, change: SavedChange) -> Option<Record> {
-        let after = match change {
-            SavedChange::Written(image) => Some(image),
-            SavedChange::Removed | SavedChange::Ended => None,
-        };
+    /// Processes a change to `key`, whose state after it was `after`. Changes must be supplied from
+    /// newest to oldest. Returns the key's record as of the restore time, if the key existed then
+    /// and this change supplies its value.
+    fn older(&mut self, key: &Key, after: Option<Leased<Image>>) -> Option<Leased<Record>> {
         match self.0.get_mut(key) {
             // The value comes from an older change; later ones only changed the key's lease.
             Some(newest) => {
-                let value = after?.value?;
-                Image { value: Some(value), ..newest.take()? }.record()
+                let value = after?.0.value?;
+                with_value(*newest.take()?, value)
             }
             None => {
-                let waits = after.as_ref().is_some_and(|image| image.value.is_none());
-                self.0.insert(key.clone(), after.clone().filter(|_| waits));
-                after?.record()
+                let waiting = after.as_ref().filter(|(image, _)| image.value.is_none());
+                self.0.insert(key.clone(), waiting.cloned().map(Box::new));
+                let (image, lease) = after?;
+                Some((image.record()?, lease))
             }
         }
     }
 
     /// Processes a record from the full backup.
-    fn oldest(&mut self, key: &Key, record: Record) -> Option<Record> {
+    fn oldest(&mut self, key: &Key, saved: Leased<Record>) -> Option<Leased<Record>> {
         match self.0.remove(key) {
-            Some(newest) => Image { value: Some(record.value), ..newest? }.record(),
-            None => Some(record),
+            Some(newest) => with_value(*newest?, saved.0.value),
+            None => Some(saved),
         }
     }
+}
+
+fn with_value((image, lease): Leased<Image>, value: Value) -> Option<Leased<Record>> {
+    Some((Image { value: Some(value), ..image }.record()?, lease))
 }
 
 /// The result of reading a backup.
@@ -155,15 +153,12 @@ pub struct Reader {
     is_same: bool,
     /// The new cluster's starting counters.
     floors: Floors,
+    /// The listed leases as of the restore time, by [`listed_as`].
     leases: BTreeMap<(ShardId, LeaseId), LeaseEntry>,
-    /// The latest TTL of each key, by the key's hash, as its position in `leases`.
-    ttls: HashMap<u64, (ShardId, LeaseId)>,
-    /// Keys whose lease or TTL expired shortly after the restore time, with their expiry times.
-    ends: HashMap<Key, Timestamp>,
     /// The last lease number assigned on each shard.
     next_lease: BTreeMap<ShardId, LeaseId>,
     /// The ids of shared leases on the shards of the new cluster.
-    renumbered: BTreeMap<(ShardId, LeaseId, ShardId), LeaseId>,
+    renumbered: BTreeMap<(LeaseId, ShardId), LeaseId>,
     /// Parts read but not yet sent.
     parts: BTreeMap<ShardId, (RestoredPart, usize)>,
     sink: PartSink,
@@ -180,7 +175,6 @@ impl Reader {
     ) -> Reader {
         let is_same =
             router.shards() == restore_point.manifest.shards && !restore_point.spans_reshard();
-        let ends = HashMap::new();
         let (leases, next_lease, renumbered, parts, read) = Default::default();
         Reader {
             restore_point,
@@ -188,8 +182,6 @@ impl Reader {
             is_same,
             floors,
             leases,
-            ttls: HashMap::new(),
-            ends,
             next_lease,
             renumbered,
             parts,
@@ -212,9 +204,7 @@ impl Reader {
                     sets.push(set);
                 }
                 for set in sets.into_iter().rev() {
-                    if set.time > time {
-                        self.record_lease_ends(set);
-                    } else if set.time > base {
+                    if base < set.time && set.time <= time {
                         self.change(&mut changed, set)?;
                     }
                 }
@@ -227,8 +217,12 @@ impl Reader {
                 let mut reader = PartReader::open(&self.restore_point.base, part)?;
                 while let Some((key, record)) = reader.record()? {
                     hash.add(&key, &record);
-                    if let Some(record) = changed.oldest(&key, record) {
-                        self.add(shard, key, record)?;
+                    let lease = self.leases.get(&listed_as(shard, record.lease)).copied();
+                    if lease.is_none() && record.lease != LeaseId::NONE {
+                        return reader.corrupt("the lease of a record is missing");
+                    }
+                    if let Some(record) = changed.oldest(&key, (record, lease)) {
+                        self.add(key, record)?;
                     }
                 }
             }
@@ -239,20 +233,16 @@ impl Reader {
         Ok(self.read)
     }
 
-    /// Records which keys expire after the restore time, and when.
-    fn record_lease_ends(&mut self, set: SavedSet) {
-        for (key, change) in set.changes.into_iter().rev() {
-            match change {
-                SavedChange::Ended => self.ends.insert(key, set.time),
-                SavedChange::Removed | SavedChange::Written(_) => self.ends.remove(&key),
-            };
-        }
-    }
-
     fn change(&mut self, changed: &mut ChangedKeys, set: SavedSet) -> Result<(), BackupError> {
         for (key, change) in set.changes.into_iter().rev() {
-            if let Some(record) = changed.older(&key, change) {
-                self.add(set.shard, key, record)?;
+            let after = match change {
+                SavedChange::Written(image, lease) => {
+                    Some((image, lease.map(|lease| self.as_of_time(lease, set.time.get()))))
+                }
+                SavedChange::Removed => None,
+            };
+            if let Some(record) = changed.older(&key, after) {
+                self.add(key, record)?;
             }
         }
         Ok(())
@@ -268,9 +258,6 @@ impl Reader {
             let Some(part) = &content.leases else { continue };
             let mut reader = PartReader::open(&self.restore_point.base, part)?;
             while let Some(lease) = reader.lease()? {
-                if lease.is_private && !self.is_overdue(&lease, base_time) {
-                    self.ttls.insert(lease.key_hash, (shard, lease.lease));
-                }
                 let lease = self.as_of_time(lease, base_time);
                 self.leases.insert(listed_as(shard, lease.lease), lease);
                 moved.extend(
@@ -282,12 +269,6 @@ impl Reader {
             let Some(part) = &segment.leases else { continue };
             let mut reader = PartReader::open(&self.restore_point.changes, part)?;
             while let Some((shard, lease)) = reader.lease_of()? {
-                // The first segment may be older than the full backup.
-                let is_latest =
-                    segment.until >= base_time || !self.ttls.contains_key(&lease.key_hash);
-                if lease.is_private && is_latest && !self.is_overdue(&lease, segment.until) {
-                    self.ttls.insert(lease.key_hash, (shard, lease.lease));
-                }
                 let lease = self.as_of_time(lease, segment.until);
                 self.leases.insert(listed_as(shard, lease.lease), lease);
             }
@@ -304,10 +285,9 @@ impl Reader {
         Ok(())
     }
 
-    fn add(&mut self, from: ShardId, key: Key, mut record: Record) -> Result<(), BackupError> {
+    fn add(&mut self, key: Key, leased: Leased<Record>) -> Result<(), BackupError> {
+        let (mut record, mut lease) = leased;
         let shard = self.router.shard(key.as_bytes());
-        let mut lease =
-            (record.lease != LeaseId::NONE).then(|| self.lease(from, &key, record.lease));
         if !self.is_same {
             if is_descriptor_key(key.as_bytes()) && !is_first_descriptor(&key) {
                 self.read.outdated_descriptors.push(key.clone());
@@ -323,8 +303,7 @@ impl Reader {
                 lease.lease = if lease.is_private {
                     new()
                 } else {
-                    let old = (listed_as(from, lease.lease).0, lease.lease, shard);
-                    *self.renumbered.entry(old).or_insert_with(new)
+                    *self.renumbered.entry((lease.lease, shard)).or_insert_with(new)
                 };
                 record.lease = lease.lease;
             }
@@ -351,51 +330,13 @@ impl Reader {
         Ok(())
     }
 
-    /// Converts a lease's remaining time as of `listed`, when it was saved, to its remaining time
-    /// as of the restore time.
-    fn as_of_time(&self, lease: LeaseEntry, listed: u64) -> LeaseEntry {
-        let due = listed.saturating_add(lease.left_ms);
-        let time = self.restore_point.time.get();
-        let left_ms = if self.is_overdue(&lease, listed) {
-            lease.ttl_ms
-        } else {
-            // The lease may have been granted after that time.
-            due.saturating_sub(time).min(lease.ttl_ms)
-        };
+    /// Converts a lease's remaining time as of `saved` to its remaining time as of the restore
+    /// time. A TTL that was due by then has none left, even if an outage had delayed its expiry.
+    fn as_of_time(&self, lease: LeaseEntry, saved: u64) -> LeaseEntry {
+        let due = saved.saturating_add(lease.left_ms);
+        // A shard's time may be ahead of the commit time of a cross-shard transaction.
+        let left_ms = due.saturating_sub(self.restore_point.time.get()).min(lease.ttl_ms);
         LeaseEntry { left_ms, ..lease }
-    }
-
-    /// True if a lease that was saved at `listed` has ended or been extended by the restore time.
-    fn is_overdue(&self, lease: &LeaseEntry, listed: u64) -> bool {
-        let due = listed.saturating_add(lease.left_ms);
-        due.saturating_add(EXPIRY_LAG_MS) < self.restore_point.time.get()
-    }
-
-    /// Returns a key's lease as of the restore time. A lease that began and ended between two
-    /// listings appears in neither, so its duration is inferred.
-    fn lease(&self, shard: ShardId, key: &Key, lease: LeaseId) -> LeaseEntry {
-        if let Some(listed) = self.leases.get(&listed_as(shard, lease)) {
-            return *listed;
-        }
-
-        let is_private = lease.shard().is_none();
-        let ended = self.ends.get(key).map(|end| end.since(self.restore_point.time));
-        let key_hash = LeaseImage::key_hash(key);
-        // A TTL gets another ID when a reshard moves its key, and when a write renews it.
-        if is_private
-            && ended.is_none()
-            && let Some(position) = self.ttls.get(&key_hash)
-            && let Some(other) = self.leases.get(position)
-        {
-            // An earlier TTL of the key says nothing about this one.
-            let is_earlier = position.0 == shard && other.lease < lease;
-            if !is_earlier {
-                return LeaseEntry { lease, ..*other };
-            }
-        }
-
-        let left_ms = ended.unwrap_or(UNLISTED_MS).max(1);
-        LeaseEntry { lease, ttl_ms: left_ms, left_ms, is_private, owner: Owner::ADMIN, key_hash }
     }
 
     fn part(&mut self, shard: ShardId) -> &mut (RestoredPart, usize) {
@@ -421,7 +362,7 @@ fn listed_as(shard: ShardId, lease: LeaseId) -> (ShardId, LeaseId) {
 /// Converts a lease for the new cluster. Leases that clients keep alive get their full TTL again,
 /// because clients need time to find the new cluster.
 fn image(lease: &LeaseEntry) -> LeaseImage {
-    let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner, key_hash: _ } = *lease;
+    let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = *lease;
     let left_ms = if is_private { left_ms } else { ttl_ms };
     let left_ms = if is_injected(Bug::EndLeases) { 0 } else { left_ms };
     LeaseImage {

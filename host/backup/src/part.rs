@@ -4,7 +4,7 @@
 //! record   u16 key length | u32 value length | u64 version | u64 create revision |
 //!          u64 mod revision | u64 lease | key | value
 //! lease    u64 lease | u64 TTL in ms | u64 time left in ms | u8 1 if private to one key |
-//!          u64 owner | u64 hash of that key
+//!          u64 owner
 //! ```
 //!
 //! Numbers are little-endian; files are gzip (RFC 1952). Guarantees that reading a corrupt file
@@ -13,10 +13,10 @@
 use std::io::{BufReader, Read, Write};
 use std::path::PathBuf;
 
+use aspen_core::change::LeaseTerms;
 use aspen_core::ids::{LeaseId, Owner, Revision, Timestamp, Version};
 use aspen_core::key::{Key, Value};
 use aspen_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use aspen_core::state::LeaseImage;
 use aspen_core::view::Record;
 use flate2::Compression;
 use flate2::read::GzDecoder;
@@ -35,37 +35,34 @@ const PART_BYTES: u64 = 64 << 20;
 pub const RECORD_HEAD: usize = 38;
 
 /// Size of an encoded lease in bytes.
-pub const LEASE_BYTES: usize = 41;
+pub const LEASE_BYTES: usize = 33;
 
 /// A lease as stored in a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseEntry {
     pub lease: LeaseId,
     pub ttl_ms: u64,
-    /// The lease's remaining time when the backup was taken, in milliseconds.
+    /// The lease's remaining time in milliseconds, as of its full backup, change set or segment.
     pub left_ms: u64,
     /// True if the lease implements a key's TTL.
     pub is_private: bool,
     pub owner: Owner,
-    /// The [hash](LeaseImage::key_hash) of the key whose TTL this is, or 0.
-    pub key_hash: u64,
 }
 
 impl LeaseEntry {
     /// Describes a lease as of `time`.
-    pub fn new(lease: &LeaseImage, time: Timestamp) -> LeaseEntry {
-        let LeaseImage { lease, ttl_ms, due, is_private, owner, anchor } = *lease;
-        let key_hash = anchor.filter(|_| is_private).unwrap_or(0);
-        LeaseEntry { lease, ttl_ms, left_ms: due.since(time), is_private, owner, key_hash }
+    pub fn new(lease: LeaseId, terms: LeaseTerms, time: Timestamp) -> LeaseEntry {
+        let LeaseTerms { ttl_ms, due, owner } = terms;
+        let is_private = lease.shard().is_none();
+        LeaseEntry { lease, ttl_ms, left_ms: due.since(time), is_private, owner }
     }
 
     /// Encodes the lease in the file format.
     pub fn to_bytes(self) -> Vec<u8> {
-        let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner, key_hash } = self;
+        let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = self;
         let mut bytes = [lease.get(), ttl_ms, left_ms].map(u64::to_le_bytes).concat();
         bytes.push(u8::from(is_private));
         bytes.extend(owner.get().to_le_bytes());
-        bytes.extend(key_hash.to_le_bytes());
         bytes
     }
 
@@ -77,7 +74,6 @@ impl LeaseEntry {
             left_ms: number(bytes, 16),
             is_private: bytes[24] != 0,
             owner: Owner::new(number(bytes, 25)),
-            key_hash: number(bytes, 33),
         }
     }
 }

@@ -128,6 +128,18 @@ impl Leases<'_> {
             .await
     }
 
+    /// Returns the lease or TTL of a key, with its remaining time. Returns `None` if the key does
+    /// not exist or does not expire.
+    pub async fn of_key(self, key: impl AsRef<[u8]>) -> Result<Option<LeaseInfo>, Error> {
+        let key = &to_key(key)?;
+        self.client
+            .rerouting(|client| async move {
+                let shard = client.router().shard(key.as_bytes());
+                client.send(shard, request::LeaseOfKey { shard, key: key.clone() }).await
+            })
+            .await
+    }
+
     /// Returns a shard's leases with ids above `after`, including those that implement TTLs, and a
     /// timestamp no earlier than any commit that preceded this call.
     pub async fn list(
@@ -137,7 +149,7 @@ impl Leases<'_> {
     ) -> Result<(Timestamp, Vec<LeaseImage>), Error> {
         let mut all = vec![];
         loop {
-            let request = request::Leases { shard, after };
+            let request = request::Leases { shard, after, view: None };
             let page = self.client.send(shard, request).await?;
             after = page.leases.last().map_or(after, |last| last.lease);
             all.extend(page.leases);
@@ -152,7 +164,10 @@ impl Leases<'_> {
     pub async fn last_issued(self) -> Result<(Revision, LeaseId), Error> {
         // No lease follows this ID, so the pages are empty.
         let after = LeaseId::new(u64::MAX);
-        let pages = self.client.read_all_shards(|shard| request::Leases { shard, after }).await?;
+        let pages = self
+            .client
+            .read_all_shards(|shard| request::Leases { shard, after, view: None })
+            .await?;
         let revision = pages.iter().map(|(_, page)| page.revision).max();
         let lease = pages.iter().map(|(_, page)| page.last_lease).max();
         Ok((revision.unwrap_or_default(), lease.unwrap_or_default()))

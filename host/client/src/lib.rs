@@ -95,7 +95,7 @@ pub use aspen_core::access::{
     AUDIT_PREFIX, AccessChange, AccessList, AuditEvent, AuditKind, Permission, Policy, Principal,
     Signature,
 };
-pub use aspen_core::change::{Cause, Change, ChangeSet, Image};
+pub use aspen_core::change::{Cause, Change, ChangeSet, Image, LeaseTerms};
 pub use aspen_core::digest::Digest;
 pub use aspen_core::entry::DryRun;
 pub use aspen_core::function::{

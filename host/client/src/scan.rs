@@ -34,10 +34,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use aspen_core::ids::{Revision, ShardId};
+use aspen_core::ids::{Revision, ShardId, Timestamp};
 use aspen_core::key::{Key, KeyRange};
 use aspen_core::limits::{SCAN_ENTRIES_MAX, SCAN_PAGE_BYTES};
 use aspen_core::placement::ShardRouter;
+use aspen_core::state::LeaseImage;
 use aspen_core::view::Item;
 use aspen_core::view::Record;
 use aspen_protocol::{ScanToken, WatchToken};
@@ -423,6 +424,20 @@ impl Scan {
         let reported =
             reported.collect::<Option<Vec<_>>>().filter(|_| self.at == ReadAt::Snapshot)?;
         Some(WatchToken::new(self.client.cluster_id(), self.range.clone(), reported))
+    }
+
+    /// For a snapshot scan of [`KeyRange::backed_up`], returns a shard's leases in the snapshot,
+    /// and the shard's current time.
+    #[doc(hidden)]
+    pub fn leases(
+        &self,
+        shard: ShardId,
+    ) -> impl Future<Output = Result<(Timestamp, Vec<LeaseImage>), Error>> + use<> {
+        let view = self.view.clone();
+        async move {
+            let view = view.ok_or_else(|| Error::invalid("the scan has no snapshot"))?;
+            view.leases(shard).await
+        }
     }
 
     /// Closes the scan and waits until the nodes are notified. Dropping the scan also notifies the

@@ -14,7 +14,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Caller, ComponentHash, LeaseId, Revision, ShardId, Timestamp, TxnId, Version};
+use crate::ids::{
+    Caller, ComponentHash, LeaseId, Owner, Revision, ShardId, Timestamp, TxnId, Version,
+};
 use crate::key::{Key, KeyRange, Value};
 use crate::limits::{CHANGE_OVERHEAD_BYTES, CHANGE_SET_BYTES_MAX, VALUES_BEFORE_BYTES_MAX};
 use crate::placement::ShardLayout;
@@ -43,6 +45,20 @@ pub struct Change {
     pub before: Option<Image>,
     /// The new record, or `None` if the key was deleted.
     pub after: Option<Image>,
+    /// The terms of the new record's lease or TTL, if it has one. Only a client with the `backup`
+    /// permission receives them.
+    pub terms: Option<LeaseTerms>,
+}
+
+/// The terms of a key's lease or TTL at the time of a write. A backup needs them, because the lease
+/// may have ended by the time that the write is saved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseTerms {
+    /// The full time to live, in milliseconds.
+    pub ttl_ms: u64,
+    /// The entry time at which the lease expires, unless it is renewed.
+    pub due: Timestamp,
+    pub owner: Owner,
 }
 
 /// The state of a record before or after a change.
@@ -174,7 +190,13 @@ impl Changes {
     }
 
     /// Records a change to a key.
-    pub fn add(&mut self, key: &Key, before: Option<Record>, after: Option<Image>) {
+    pub fn add(
+        &mut self,
+        key: &Key,
+        before: Option<Record>,
+        after: Option<Image>,
+        terms: Option<LeaseTerms>,
+    ) {
         let before = before.map(Image::from);
         let had_capacity = self.bytes_before <= VALUES_BEFORE_BYTES_MAX;
         self.bytes_before += before.as_ref().map_or(0, Image::bytes);
@@ -184,7 +206,7 @@ impl Changes {
             self.list = vec![];
             return;
         }
-        self.list.push(Change { key: key.clone(), before, after });
+        self.list.push(Change { key: key.clone(), before, after, terms });
         if self.bytes_before > VALUES_BEFORE_BYTES_MAX {
             // When the limit is first exceeded, drop the previous values of all changes. After
             // that, only the newest change has a previous value to drop.

@@ -17,7 +17,7 @@ pub use changes::{WatchLag, change_log, changes};
 pub use historical::{historical, open_historical, reserve_view, watermark};
 pub use keys::{get_batch, scan};
 pub use layout::{await_switch, check_layout, check_shard, is_switching, outlives_layout};
-pub use leases::{lease, leases};
+pub use leases::{lease, lease_of_key, leases};
 pub use snapshot::{Pinned, Snapshot, no_response, run_snapshot_step};
 pub use view_steps::{close_view, run_view_step};
 pub use views::open_view;

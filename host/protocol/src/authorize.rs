@@ -76,6 +76,7 @@ pub fn authorize(grant: &Grant, request: &Request) -> Result<(), Permission> {
             run(grant, RunMode::DryRun, &query.call)
         }
         Request::Get { keys, reads, .. } => get(grant, keys, reads),
+        Request::LeaseOfKey { key, .. } => grant.read(key),
         Request::Scan(it) => scan(grant, it),
         Request::OpenView { range, .. } | Request::OpenHistorical { range, .. } => {
             grant.read_range(range)

@@ -10,7 +10,7 @@ use crate::metrics::NodeMetrics;
 use crate::request::{Request, Response};
 use aspen_core::access::{Grant, Permission, RunMode};
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::change::Cause;
+use aspen_core::change::{Cause, ChangeSet};
 use aspen_core::codec::{decode, encode};
 use aspen_core::entry::{Outcome, QueryReply};
 use aspen_core::function::{CallEndKind, CallRecord, FunctionStatistics, GuestFault};
@@ -81,9 +81,7 @@ impl<'a> Redactor<'a> {
                 lease.iter_mut().for_each(|it| it.keys.retain(|key| grant.read(key).is_ok()));
                 lease.take_if(|it| it.owner != self.owner && it.keys.is_empty());
             }
-            Response::Changes(page) if grant.read_range(&KeyRange::all()).is_err() => {
-                page.sets.iter_mut().for_each(|set| self.cause(&mut set.cause));
-            }
+            Response::Changes(page) => page.sets.iter_mut().for_each(|set| self.change_set(set)),
             Response::ReplayedCall(both) => {
                 [&mut both.was, &mut both.now].into_iter().for_each(|it| self.query(it))
             }
@@ -95,7 +93,7 @@ impl<'a> Redactor<'a> {
                 }
             }
             // A client that was authorized to send the request may see these responses in full.
-            Response::Records { .. } | Response::Page(_) | Response::Changes(_) => {}
+            Response::Records { .. } | Response::Page(_) => {}
             Response::Timers(_) | Response::History(_) | Response::Leases(_) => {}
             Response::StoredComponents(_) | Response::Policy(_) | Response::ComponentPart(_) => {}
             Response::Access { .. } | Response::Audit(_) | Response::Holdings(_) => {}
@@ -225,6 +223,16 @@ impl<'a> Redactor<'a> {
     }
 
     /// Removes the parts of a cause that may concern keys that the watcher may not read.
+    fn change_set(&self, set: &mut ChangeSet) {
+        if self.grant.read_range(&KeyRange::all()).is_err() {
+            self.cause(&mut set.cause);
+        }
+        // The terms of a lease identify its owner.
+        if !self.grant.allows(&Permission::Backup) {
+            set.changes.iter_mut().for_each(|change| change.terms = None);
+        }
+    }
+
     fn cause(&self, cause: &mut Cause) {
         match cause {
             Cause::Timer { name, .. } => self.key(name),

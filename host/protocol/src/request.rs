@@ -159,6 +159,9 @@ requests! {
     /// Get the current state of a lease. Must be sent to the leader.
     read Lease { shard: ShardId, lease: LeaseId } -> Lease(Option<info::LeaseInfo>);
 
+    /// Get the current state of a key's lease or TTL. Must be sent to the leader.
+    read LeaseOfKey { shard: ShardId, key: Key } as Lease;
+
     /// List the timers of a shard. Must be sent to the leader of `shard`.
     read Timers { shard: ShardId, filter: TimerFilter, after: Option<Key> } -> Timers(TimerPage);
 
@@ -200,8 +203,15 @@ requests! {
     read Watermark { shard: ShardId, range: KeyRange, time: Timestamp }
         -> Watermark { revision: Revision };
 
-    /// List a shard's leases with ids greater than `after`. Must be sent to the leader of `shard`.
-    read Leases { shard: ShardId, after: LeaseId } -> Leases(info::LeasePage);
+    /// List a shard's leases with ids greater than `after`. Must be sent to the leader of `shard`,
+    /// or to the node that holds `view`.
+    read Leases {
+        shard: ShardId,
+        after: LeaseId,
+        /// A view of [`KeyRange::backed_up`] from [`Request::OpenView`], whose leases are listed
+        /// instead of the current ones.
+        view: Option<ViewId>,
+    } -> Leases(info::LeasePage);
 
     /// Get part of a component, starting at byte `offset`. Must be sent to the leader of shard 0.
     read Component { component: ComponentHash, offset: u64 } -> ComponentPart(info::ComponentPart);

@@ -5,11 +5,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aspen_backup::{Files, FollowOptions, Keys, Restorable};
-use aspen_client::{Client, KeyRange, LeaseId, Retention, ScanOptions, Timestamp, ttl};
+use aspen_client::{
+    Client, ErrorKind, Expiry, Item, Key, KeyRange, Lease, ReadAt, Retention, ScanOptions, ShardId,
+    Timestamp, Transact, WriteOp, ttl,
+};
+use aspen_core::limits::SCAN_ENTRIES_MAX;
 use aspen_node::Timing;
 use aspen_tests::cluster::Cluster;
 use futures::future::{join, join_all};
 
+use crate::cluster::reshard::reshard;
 use crate::cluster::tenants::until;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -35,38 +40,81 @@ async fn full_backup_keeps_the_ttls_and_leases_of_concurrent_writes() {
             let is_done = Cell::new(false);
             let writers = (0..WRITERS).map(|it| write(&client, format!("{name}/{it}"), &is_done));
             let backup = async {
-                client.put_expiring("first", "", ttl(DAY)).await.unwrap();
+                put(&client, "first", DAY).await;
                 aspen_backup::create(&client, &files, Some(u64::MAX), drop).await.unwrap();
                 is_done.set(true);
             };
             join(join_all(writers), backup).await;
-            for (key, left) in restored_times(&files, None).await {
-                assert!(left > DAY / 2 && left <= DAY, "{key} expires in {left:?}");
-            }
+            check_restore(&files, None).await;
         }
     }
     cluster.stop().await;
 }
 
 #[tokio::test]
-async fn continuous_backup_infers_a_ttl_that_it_has_not_listed() {
+async fn snapshot_of_a_backup_lists_all_its_leases_after_they_have_ended() {
+    let cluster = Cluster::with_shards(1, 1, Timing::default()).await;
+    let client = cluster.client().await;
+    let count = SCAN_ENTRIES_MAX + 1;
+    for numbers in Vec::from_iter(0..count).chunks(100) {
+        let mut transaction = client.transaction();
+        for number in numbers {
+            transaction = transaction.put_expiring(number.to_string(), "", ttl(DAY));
+        }
+        transaction.commit().await.unwrap();
+    }
+    let options = ScanOptions::default().at(ReadAt::Snapshot);
+    let of_backup = client.scan(KeyRange::backed_up(), options).await.unwrap();
+    let of_application = client.scan(KeyRange::all(), options).await.unwrap();
+    client.delete_range(KeyRange::all(), drop).await.unwrap();
+
+    let shard = ShardId::new(0);
+    assert_eq!(of_backup.leases(shard).await.unwrap().1.len(), count);
+    assert_eq!(of_application.leases(shard).await.unwrap_err().kind(), ErrorKind::InvalidArgument);
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn continuous_backup_keeps_ttls_and_leases_that_end_before_it_sees_them() {
     let cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
     let client = cluster.client().await;
     let files = Files::new(&cluster.dir.path().join("backup"), Keys::default());
-    client.put_expiring("deleted", "1", ttl(MINUTE)).await.unwrap();
+    put(&client, "deleted", MINUTE).await;
+    for number in 0..WRITERS {
+        client.put_expiring(format!("expire/{number}"), seconds(DAY), ttl(MINUTE)).await.unwrap();
+    }
     follow_past(&client, &files, now(&client).await).await;
 
-    // The backup is stopped, so it lists neither of these TTLs.
-    client.put_expiring("deleted", "2", ttl(DAY)).await.unwrap();
-    client.put_expiring("renewed", "1", ttl(DAY)).await.unwrap();
-    let between = now(&client).await;
-    client.delete("deleted").await.unwrap();
-    client.put_expiring("renewed", "2", ttl(DAY)).await.unwrap();
-    follow_past(&client, &files, between).await;
+    // The backup is stopped during all of these writes.
+    let mut times = vec![];
+    for shards in [SHARDS, SHARDS + 3] {
+        if shards != SHARDS {
+            reshard(&cluster, shards).await;
+        }
+        for key in ["deleted", "persisted", "shortened", "kept"] {
+            put(&client, key, DAY).await;
+        }
+        put(&client, "lengthened", MINUTE).await;
+        client.put_expiring("kept", seconds(DAY), Expiry::Keep).await.unwrap();
+        let lease = put_leased(&client, "revoked", 60 * MINUTE).await;
+        // The values of these keys come from the full backup, where they may be on another shard.
+        for number in 0..WRITERS {
+            set_expiry(&client, &format!("expire/{number}"), ttl(DAY)).await;
+        }
+        times.push(now(&client).await);
 
-    let left = restored_times(&files, Some(between)).await;
-    assert!(left["renewed"] > DAY / 2 && left["renewed"] <= DAY, "{left:?}");
-    assert!(left["deleted"] > 5 * MINUTE, "the earlier TTL applies: {left:?}");
+        client.delete_range(KeyRange::prefix("kept"), drop).await.unwrap();
+        client.delete("deleted").await.unwrap();
+        set_expiry(&client, "persisted", Expiry::Never).await;
+        put(&client, "shortened", MINUTE).await;
+        put(&client, "lengthened", DAY).await;
+        client.leases().revoke(lease).await.unwrap();
+    }
+    follow_past(&client, &files, now(&client).await).await;
+
+    for time in times {
+        assert_eq!(check_restore(&files, Some(time)).await.len(), 6 + WRITERS as usize);
+    }
     cluster.stop().await;
 }
 
@@ -76,11 +124,11 @@ async fn continuous_backup_does_not_extend_a_ttl_while_the_cluster_is_idle() {
     let client = cluster.client().await;
     let files = Files::new(&cluster.dir.path().join("backup"), Keys::default());
     follow_past(&client, &files, now(&client).await).await;
-    client.put_expiring("key", "", ttl(DAY)).await.unwrap();
+    put(&client, "key", DAY).await;
     let idle_until = now(&client).await.after(3_000);
     follow_past(&client, &files, idle_until).await;
 
-    let left = restored_times(&files, Some(idle_until)).await;
+    let left = check_restore(&files, Some(idle_until)).await;
     assert!(left["key"] <= DAY - Duration::from_secs(3), "{left:?}");
     cluster.stop().await;
 }
@@ -98,22 +146,46 @@ async fn follow_past(client: &Client, files: &Files, time: Timestamp) {
     aspen_backup::follow(client, files, options, stop, |_| {}).await.unwrap();
 }
 
-/// Writes new keys with a TTL or a lease, and renews the TTL of one key, until `is_done`.
+/// Writes new keys with a TTL or a lease, and changes the TTL of one key, until `is_done`.
 async fn write(client: &Client, prefix: String, is_done: &Cell<bool>) {
     let mut number = 0;
     while !is_done.get() {
         number += 1;
-        let key = format!("{prefix}/{number}");
-        let leased = format!("{key}/leased");
-        client.put_expiring(&key, "", ttl(DAY)).await.unwrap();
-        client.put_expiring(&prefix, "", ttl(DAY)).await.unwrap();
-        let lease = client.leases().grant(&leased, DAY).await.unwrap();
-        client.put_expiring(&leased, "", lease.into()).await.unwrap();
+        let time = DAY + number * MINUTE;
+        put(client, &prefix, time).await;
+        if number % 4 == 0 {
+            put(client, &format!("{prefix}/{number}"), time).await;
+            let lease = put_leased(client, &format!("{prefix}/leased"), time).await;
+            client.leases().revoke(lease).await.unwrap();
+        }
     }
 }
 
-/// Restores a backup, and returns the time that each key has left.
-async fn restored_times(files: &Files, time: Option<Timestamp>) -> BTreeMap<String, Duration> {
+/// Writes a key whose value is its TTL in seconds.
+async fn put(client: &Client, key: &str, time: Duration) {
+    client.put_expiring(key, seconds(time), ttl(time)).await.unwrap();
+}
+
+/// Like [`put`], with a new lease.
+async fn put_leased(client: &Client, key: &str, time: Duration) -> Lease {
+    let lease = client.leases().grant(key, time).await.unwrap();
+    client.put_expiring(key, seconds(time), lease.into()).await.unwrap();
+    lease
+}
+
+/// Changes a key's TTL, but not its value.
+async fn set_expiry(client: &Client, key: &str, expiry: Expiry) {
+    let write = WriteOp::Expire { key: Key::new(key).unwrap(), expiry };
+    client.commit(Transact::writes([write])).await.unwrap();
+}
+
+fn seconds(time: Duration) -> String {
+    time.as_secs().to_string()
+}
+
+/// Restores a backup, and checks that each key has the TTL that its value states. Returns the time
+/// that each key has left.
+async fn check_restore(files: &Files, time: Option<Timestamp>) -> BTreeMap<String, Duration> {
     let directory = tempfile::tempdir().unwrap();
     let store = aspen_node::open_sharded(directory.path().join("data"), SHARDS).await.unwrap();
     Restorable::find(files, time).unwrap().restore(store.node(), true, drop).await.unwrap();
@@ -122,13 +194,12 @@ async fn restored_times(files: &Files, time: Option<Timestamp>) -> BTreeMap<Stri
     assert!(!items.is_empty());
 
     let mut times = BTreeMap::new();
-    let router = client.router();
-    for shard in router.all() {
-        let (now, leases) = client.leases().list(shard, LeaseId::NONE).await.unwrap();
-        for item in items.iter().filter(|item| router.shard(item.key.as_bytes()) == shard) {
-            let lease = leases.iter().find(|lease| lease.lease == item.record.lease).unwrap();
-            times.insert(item.key.to_string(), Duration::from_millis(lease.due.since(now)));
-        }
+    for Item { key, record } in items {
+        let info = client.leases().of_key(key.as_bytes()).await.unwrap().unwrap();
+        let [full, left] = [info.ttl_ms, info.left_ms].map(Duration::from_millis);
+        assert_eq!(seconds(full).as_bytes(), record.value.as_bytes(), "{key}: {info:?}");
+        assert!(left > full / 2 && left <= full, "{key}: {info:?}");
+        times.insert(key.to_string(), left);
     }
     store.close().await;
     times

@@ -76,6 +76,7 @@ pub fn about_keys() -> Vec<Request> {
             request: Some(request),
             command: Command::Transact(transact.clone()),
         },
+        Request::LeaseOfKey { shard, key: key.clone() },
         Request::Get { shard, keys: vec![key], reads: vec![], consistency },
         Request::Scan(ScanRequest {
             shard,
@@ -167,7 +168,7 @@ fn about_the_cluster() -> Vec<Request> {
         Request::RaiseProtocol,
         Request::ReplayCall { shard, revision: Revision::new(1), component },
         Request::Lease { shard, lease: LeaseId::new(1) },
-        Request::Leases { shard, after: LeaseId::new(1) },
+        Request::Leases { shard, after: LeaseId::new(1), view: None },
         Request::ChangeLog { shard },
         Request::Verify { shard },
         Request::Verified { shard, index: LogIndex::new(0) },

@@ -79,7 +79,8 @@ fn reads() -> Vec<Read> {
 }
 
 fn changes() -> ChangesPage {
-    let change = Change { key: key("k"), before: Some((&record()).into()), after: None };
+    let change =
+        Change { key: key("k"), before: Some((&record()).into()), after: None, terms: None };
     let cause = Cause::Transaction { caller: Caller::LOCAL };
     let (revision, time) = (Revision::new(300), Timestamp::new(300));
     let set = ChangeSet { shard: SHARD, revision, time, cause, changes: vec![change] };

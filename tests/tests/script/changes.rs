@@ -34,7 +34,7 @@ pub fn changes(world: &World) -> Vec<String> {
                 lines.push(world.on(shard, "   the catalog"));
                 continue;
             }
-            let line = |Change { key, before, after }: &Change| {
+            let line = |Change { key, before, after, .. }: &Change| {
                 let line = format!("   {key}: {} -> {}", image(before), image(after));
                 world.on(shard, &line)
             };

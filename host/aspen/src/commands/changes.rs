@@ -311,7 +311,7 @@ fn set_text(rows: &Rows, set: &ChangeSet, keys_only: bool) -> String {
         Some(value) if !keys_only => format!("\t{}", rows.value_text(key, value)),
         _ => String::new(),
     };
-    let line = |Change { key, before, after }: &Change| {
+    let line = |Change { key, before, after, .. }: &Change| {
         let was =
             before.as_ref().map(|it| format!(" (was{})", value(key, Some(it)).replace('\t', " ")));
         let what = match after {
@@ -393,7 +393,7 @@ fn set_json(rows: &Rows, set: &ChangeSet, has_before: bool) -> Json {
             "function": function.as_ref().map(|it| &it.1),
         }),
     };
-    let change = |Change { key, before, after }: &Change| {
+    let change = |Change { key, before, after, .. }: &Change| {
         let after = after.as_ref().map(|image| image_json(rows, key, image));
         let mut change = json!({ "key": bytes_json(key.as_bytes()), "after": after });
         if has_before {

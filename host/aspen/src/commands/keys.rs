@@ -17,6 +17,7 @@ use crate::commands::common::connect::{disconnect, limits, with_ticket, within};
 use crate::commands::common::idempotency::Idempotency;
 use crate::commands::common::serving::interruptible;
 use crate::commands::common::values::{at, duration, key, prefix};
+use crate::commands::leases::time_left;
 use crate::failure::Failure;
 use crate::print::{
     bytes_json, emit, print_bytes, print_json, print_line, progress_bar, try_print,
@@ -68,7 +69,9 @@ Examples:
   # Read the current value
   aspen get order/7
   # Read the value as of ten minutes ago
-  aspen get order/7 --at 10m";
+  aspen get order/7 --at 10m
+  # Show when the key expires
+  aspen get session/7 --ttl";
 
 /// `aspen get`
 #[derive(Debug, Args)]
@@ -88,6 +91,9 @@ pub struct Get {
     /// Read as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
     #[arg(long, value_name = "TIME", conflicts_with = "stale", value_parser = at)]
     pub at: Option<ReadAt>,
+    /// Print the time that remains of the key's TTL or lease, instead of its value.
+    #[arg(long, conflicts_with_all = ["raw", "stale", "at"])]
+    pub ttl: bool,
     /// Print the key's value, version, revisions and lease as JSON.
     #[arg(long)]
     pub json: bool,
@@ -234,6 +240,9 @@ pub async fn get(cluster: &str, timeout: Option<Duration>, options: &Get) -> Res
     let done = within(timeout, true, async {
         let rows = &mut Rows::default();
         let record = record.await?;
+        if options.ttl && record.is_some() {
+            return print_ttl(&client, options).await;
+        }
         if let Some(record) = &record {
             rows.prepare(&client, &options.key, &record.value).await;
         }
@@ -242,6 +251,24 @@ pub async fn get(cluster: &str, timeout: Option<Duration>, options: &Get) -> Res
     .await;
     disconnect(&client).await;
     done
+}
+
+async fn print_ttl(client: &Client, Get { key, json, .. }: &Get) -> Result<(), Failure> {
+    let info = client.leases().of_key(key.as_bytes()).await?;
+    // The key may have expired since it was read.
+    if info.is_none() && client.get(key.as_bytes()).await?.is_none() {
+        return Err(Failure::not_found(format!("{key}: not found")));
+    }
+    let text = match &info {
+        Some(info) => format!("{key}: {}", time_left(info)),
+        None => format!("{key}: does not expire"),
+    };
+    let info = info.as_ref();
+    let response = json!({
+        "key": bytes_json(key.as_bytes()), "lease": info.map(|it| it.lease.to_string()),
+        "ttl_ms": info.map(|it| it.ttl_ms), "left_ms": info.map(|it| it.left_ms),
+    });
+    emit(*json, &text, &response)
 }
 
 fn print_value(rows: &Rows, record: Option<Record>, options: &Get) -> Result<(), Failure> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aspen_client::{Client, Key, LeaseId};
+use aspen_client::{Client, Key, LeaseId, LeaseInfo};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 
@@ -84,12 +84,15 @@ async fn show(client: &Client, named: &NamedLease) -> Result<(), Failure> {
             "keys": keys,
         }));
     }
+    print_line(&format!("lease {}: {}, {} keys", info.lease, time_left(&info), info.keys.len()))?;
+    info.keys.iter().try_for_each(|key| print_line(&key.to_string()))
+}
+
+/// Describes the remaining time of a lease, as in `42s of 1m left`.
+pub fn time_left(info: &LeaseInfo) -> String {
     // Omit milliseconds if at least ten seconds remain.
     let unit_ms = if info.left_ms >= 10_000 { 1_000 } else { 1 };
-    let ttl = print_ms(info.ttl_ms);
-    let left = print_ms(info.left_ms / unit_ms * unit_ms);
-    print_line(&format!("lease {}: {left} of {ttl} left, {} keys", info.lease, info.keys.len()))?;
-    info.keys.iter().try_for_each(|key| print_line(&key.to_string()))
+    format!("{} of {} left", print_ms(info.left_ms / unit_ms * unit_ms), print_ms(info.ttl_ms))
 }
 
 /// Returns the lease and the shard encoded in its ID.
@@ -97,7 +100,7 @@ fn find(NamedLease { lease: id, .. }: &NamedLease) -> Result<aspen_client::Lease
     let nameless = || {
         format!(
             "lease {id} was created automatically for a key with a TTL and cannot be managed \
-             directly: change the key's TTL instead"
+             directly: change the key's TTL instead, or show it with `aspen get KEY --ttl`"
         )
     };
     let shard = id.shard().ok_or_else(|| Failure::usage(nameless()))?;

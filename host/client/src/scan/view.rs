@@ -9,13 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use aspen_core::ids::{ShardId, ViewId};
+use aspen_core::ids::{LeaseId, ShardId, Timestamp, ViewId};
 use aspen_core::key::KeyRange;
 use aspen_core::placement::ShardLayout;
+use aspen_core::state::LeaseImage;
 use aspen_core::sync::Mutex;
 use aspen_core::view::{At, Page};
 use aspen_net::PeerAddr;
-use aspen_protocol::{Consistency, ErrorReply, ScanRequest, TypedRequest, ViewInfo, request};
+use aspen_protocol::{
+    Consistency, ErrorReply, LeasePage, ScanRequest, TypedRequest, ViewInfo, request,
+};
 use futures::future::join_all;
 use tokio::sync::{OnceCell, oneshot};
 use tokio::task::JoinHandle;
@@ -227,6 +230,22 @@ impl View {
         }
     }
 
+    /// Returns a shard's leases in the view, and that shard's time when the listing began.
+    pub async fn leases(&self, shard: ShardId) -> Result<(Timestamp, Vec<LeaseImage>), Error> {
+        let holder = self.holder(shard, None).await?;
+        let list = async |after| {
+            let request = request::Leases { shard, after, view: Some(holder.view) };
+            holder.send(&self.client, shard, request).await
+        };
+        let LeasePage { time, mut leases, mut more, .. } = list(LeaseId::NONE).await?;
+        while more && let Some(last) = leases.last() {
+            let page = list(last.lease).await?;
+            leases.extend(page.leases);
+            more = page.more;
+        }
+        Ok((time, leases))
+    }
+
     /// Keeps the nodes from closing the view as idle. The next page reports any error.
     pub async fn touch(self: Arc<Self>) {
         let mut reads = vec![];
@@ -371,11 +390,21 @@ impl Holder {
     async fn page(self, client: &Client, scan: ScanRequest) -> Result<Page, Error> {
         let shard = scan.shard;
         let request = ScanRequest { view: Some(self.view), ..scan };
+        self.send(client, shard, request).await?.map_err(|_| Error::protocol())
+    }
+
+    /// Sends a request that reads the view of `shard`.
+    async fn send<R: TypedRequest + Clone>(
+        self,
+        client: &Client,
+        shard: ShardId,
+        request: R,
+    ) -> Result<R::Reply, Error> {
         let mut has_failed = false;
         let started = Instant::now();
         loop {
             let error = match client.link().send_to_node(&self.node, request.clone()).await {
-                Ok(page) => return page.map_err(|_| Error::protocol()),
+                Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
             let pause = match error.reply() {

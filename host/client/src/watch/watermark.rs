@@ -33,7 +33,8 @@ impl Client {
     }
 
     /// Returns a time that is not before any commit that these shards have acknowledged.
-    pub(crate) async fn latest_time(&self, shards: &[ShardId]) -> Result<Timestamp, Error> {
+    #[doc(hidden)]
+    pub async fn latest_time(&self, shards: &[ShardId]) -> Result<Timestamp, Error> {
         let time = async |shard| self.send(shard, request::Time { shard }).await;
         let times = try_join_all(shards.iter().copied().map(time)).await?;
         let time = times.into_iter().max().unwrap_or_default();

@@ -157,7 +157,7 @@ impl<'a, S: State> Writer<'a, S> {
             .bytes(new.map_or(&[], Value::as_bytes));
         let version = Record::version_of(after.as_ref().or(before.as_ref()));
         if let Some(changes) = &mut self.changes {
-            changes.add(key, before, after.as_ref().map(Image::from));
+            changes.add(key, before, after.as_ref().map(Image::from), None);
         }
         match after {
             Some(record) => self.state.set(key, record),
@@ -194,7 +194,8 @@ impl<'a, S: State> Writer<'a, S> {
             if change == ValueChange::Kept {
                 after.value = None;
             }
-            changes.add(key, before, Some(after));
+            let terms = self.state.resident().leases.get(lease).map(LeaseImage::terms);
+            changes.add(key, before, Some(after), terms);
         }
 
         self.state.set(key, record);
@@ -206,7 +207,7 @@ impl<'a, S: State> Writer<'a, S> {
         self.digest.number(tag::DELETE).bytes(key.as_bytes());
         self.count_growth(key, Some(&before.value), None);
         if let Some(changes) = &mut self.changes {
-            changes.add(key, Some(before.clone()), None);
+            changes.add(key, Some(before.clone()), None, None);
         }
         self.state.remove(key);
         self.state.add_tombstone(key, self.revision);

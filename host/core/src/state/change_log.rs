@@ -376,7 +376,12 @@ mod tests {
             mod_revision: revision,
             lease: LeaseId::NONE,
         };
-        let change = Change { key: Key::try_from("k").unwrap(), before: None, after: Some(after) };
+        let change = Change {
+            key: Key::try_from("k").unwrap(),
+            before: None,
+            after: Some(after),
+            terms: None,
+        };
         let shard = ShardId::new(0);
         let cause = Cause::Transaction { caller: Caller::LOCAL };
         ChangeSet { shard, revision, time, cause, changes: vec![change] }

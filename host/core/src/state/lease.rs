@@ -33,6 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::access::Ledger;
+use crate::change::LeaseTerms;
 use crate::ids::{LeaseId, Owner, ShardId, Timestamp};
 use crate::key::Key;
 use crate::limits::{LEASE_KEYS_MAX, LEASE_RESUME_MS, LEASES_MAX};
@@ -114,16 +115,14 @@ pub struct LeaseImage {
     pub is_private: bool,
     /// Only this owner and administrators may renew or revoke the lease, or attach keys to it.
     pub owner: Owner,
-    /// The tag hash that a reshard follows while the lease has no keys. In a listing for a client,
-    /// a private lease has the [hash](Self::key_hash) of its key here.
+    /// The tag hash that a reshard follows while the lease has no keys.
     pub anchor: Option<u64>,
 }
 
 impl LeaseImage {
-    /// Returns the SeaHash of a key. A restore finds the key's TTL by it, because a private lease
-    /// gets another id with every write and move, and a backup does not list all of them.
-    pub fn key_hash(key: &Key) -> u64 {
-        seahash::hash(key.as_bytes())
+    /// Returns what the change log records about the lease.
+    pub fn terms(&self) -> LeaseTerms {
+        LeaseTerms { ttl_ms: self.ttl_ms, due: self.due, owner: self.owner }
     }
 
     fn is_hidden(&self) -> bool {

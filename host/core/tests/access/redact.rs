@@ -1,7 +1,7 @@
 //! Response redaction: a client sees only the keys and log lines that its permissions allow.
 
 use aspen_core::access::Tenant;
-use aspen_core::change::{Cause, ChangeSet};
+use aspen_core::change::{Cause, Change, ChangeSet, LeaseTerms};
 use aspen_core::codec::encode;
 use aspen_core::entry::{Command, DryRun, Outcome, QueryReply};
 use aspen_core::function::{CallEndKind, CallRecord, FunctionStatistics, GuestFault};
@@ -109,6 +109,20 @@ fn responses_about_the_catalog_that_have_no_keys_are_unchanged() {
     for response in [lagging, Response::StoredComponents(vec![hash()]), Response::ProtocolRaised] {
         assert_eq!(redacted(&[], response.clone()), response);
     }
+}
+
+#[test]
+fn terms_of_a_lease_in_a_change_require_the_backup_permission() {
+    let changes = |terms| {
+        let (revision, time) = (Revision::new(1), Timestamp::new(1));
+        let changes = vec![Change { key: key("a"), before: None, after: None, terms }];
+        let sets = vec![ChangeSet { shard: SHARD, revision, time, cause: Cause::Expiry, changes }];
+        let (after, through) = (revision, revision);
+        Response::Changes(ChangesPage { sets, after, through, more: false, next_layout: None })
+    };
+    let terms = Some(LeaseTerms { ttl_ms: 5, due: Timestamp::new(6), owner: Owner::new(7) });
+    assert_eq!(redacted(&["read:*"], changes(terms)), changes(None));
+    assert_eq!(redacted(&["backup"], changes(terms)), changes(terms));
 }
 
 fn call_record(by: u8, component: &str) -> CallRecord {

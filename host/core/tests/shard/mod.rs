@@ -307,7 +307,7 @@ impl Shard {
         for set in self.model.changes(reported) {
             assert_eq!(set.revision, reported.next(), "each revision has a change set");
             reported = set.revision;
-            for Change { key, before, after } in &set.changes {
+            for Change { key, before, after, terms } in &set.changes {
                 let had = records.remove(key.as_bytes());
                 assert_eq!(
                     *before,
@@ -316,6 +316,7 @@ impl Shard {
                     reported.get()
                 );
                 let Some(mut after) = after.clone() else { continue };
+                assert_eq!(terms.is_some(), after.lease != LeaseId::NONE, "the terms of {key}");
                 after.value = after.value.or(had.map(|had| had.value));
                 records.insert(Bytes::copy_from_slice(key.as_bytes()), after.record().unwrap());
             }

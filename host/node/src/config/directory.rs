@@ -37,7 +37,7 @@ use crate::error::{
 
 /// The format version of the directory as a whole. It is checked before the log or any state file
 /// is opened, so every incompatible change to those files must increment it.
-const FORMAT: u32 = 10;
+const FORMAT: u32 = 11;
 
 /// The identity of a node. Only its address ever changes. Cluster membership is replicated data and
 /// is not stored here.

@@ -129,7 +129,8 @@ async fn dispatch_one(
         }
         ChangeLog(it, reply) => reply(reads::change_log(node, it.shard).await?),
         Lease(it, reply) => reply(Box::pin(reads::lease(node, it.shard, it.lease)).await?),
-        Leases(it, reply) => reply(Box::pin(reads::leases(node, it.shard, it.after)).await?),
+        LeaseOfKey(it, reply) => reply(Box::pin(reads::lease_of_key(node, it)).await?),
+        Leases(it, reply) => reply(Box::pin(reads::leases(node, it)).await?),
         Query(it, reply) => reply(Box::pin(functions::query(runner, from, it)).await?),
         QueryHistorical(it, reply) => reply(Box::pin(query_historical(runner, sender, it)).await?),
         Subscribe(it, reply) => reply(Box::pin(features.live.poll(runner, sender, it)).await?),

@@ -207,7 +207,11 @@ async fn wait(
 }
 
 /// Waits for pending cross-shard writes to the range, which may already have been acknowledged.
-async fn settled(node: &LocalNode, replica: &Replica, range: KeyRange) -> Result<(), ErrorReply> {
+pub async fn settled(
+    node: &LocalNode,
+    replica: &Replica,
+    range: KeyRange,
+) -> Result<(), ErrorReply> {
     let locked = move |locks: &Locks| locks.writer_in(&range);
     let read = |_: &dyn View, _: Header| Ok(());
     read_validated(node, replica, vec![], locked, read).await.map(|_| ())

@@ -84,6 +84,7 @@ pub fn outlives_layout(request: &Request) -> bool {
         Request::ReleaseKeys { .. } => true,
         Request::OpenHistorical { .. } => is_injected(Bug::HistoryWhenSealed),
         Request::Scan(scan) => scan.view.is_some(),
+        Request::Leases { view, .. } => view.is_some(),
         Request::Changes(changes) => changes.from != ChangesFrom::Now,
         _ => false,
     }
@@ -94,6 +95,7 @@ pub fn outlives_layout(request: &Request) -> bool {
 pub fn check_shard(router: &ShardRouter, request: &Request) -> Result<(), ErrorReply> {
     let (target, keys, range, reads) = match request {
         Request::Get { shard, keys, reads, .. } => (*shard, &keys[..], None, &reads[..]),
+        Request::LeaseOfKey { shard, key } => (*shard, std::slice::from_ref(key), None, &[][..]),
         Request::Scan(scan) => (scan.shard, &[][..], Some(&scan.range), &scan.reads[..]),
         Request::Changes(ChangesRequest { shard, range, .. })
         | Request::OpenView { shard, range }

@@ -100,7 +100,9 @@ pub async fn pin(
     }
     let Some(slot) = replica.views.reserve(viewer) else { return Ok(ViewReply::Full) };
     let pinned_at = replica.confirm_and_apply().await?;
-    let pinned = replica.reader.pin(move |resident| resident.locks.writer_in(&range)).await;
+    // A backup needs the leases of the same point in time as its records.
+    let copies_leases = range == KeyRange::backed_up();
+    let pinned = replica.reader.pin(copies_leases, move |it| it.locks.writer_in(&range)).await;
     match pinned? {
         Err(by) => Ok(ViewReply::Locked(by)),
         Ok((pinned, gate)) => {

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::state::{Header, Resident, State};
+use aspen_core::state::{Header, LeaseImage, Resident, State};
 use aspen_core::sync::Mutex;
 use aspen_core::two_phase::Locks;
 use aspen_core::view::{HostError, View};
@@ -34,6 +34,8 @@ pub struct PinnedView {
     /// Present until the view is dropped.
     transaction: Mutex<Option<ReadTransaction>>,
     locks: Arc<Locks>,
+    /// The shard's leases in the order of their ids, if the view was pinned with them.
+    leases: Option<Vec<LeaseImage>>,
     /// Records that override the underlying state.
     records: Memtable,
     /// The memory of `records`.
@@ -64,6 +66,11 @@ impl PinnedView {
     /// Returns the locks that were held when the view was pinned.
     pub fn locks(&self) -> &Locks {
         &self.locks
+    }
+
+    /// Returns the leases in the order of their ids, or `None` if the view was pinned without them.
+    pub fn leases(&self) -> Option<&[LeaseImage]> {
+        self.leases.as_deref()
     }
 
     /// Returns the memory of the records that a historical view has restored, in bytes.
@@ -97,7 +104,8 @@ impl PinnedView {
             }
         }
         let records: u64 = views.iter().map(|view| view.record_bytes).sum();
-        records + flushed.values().sum::<u64>()
+        let leases: usize = views.iter().filter_map(|view| view.leases()).map(size_of_val).sum();
+        records + leases as u64 + flushed.values().sum::<u64>()
     }
 }
 
@@ -113,9 +121,11 @@ impl Drop for PinnedView {
 
 impl StateReader {
     /// Pins the state between batches. Returns the view and a gate that blocks the next batch. If
-    /// `refuse` returns an error for the state, returns that error instead.
+    /// `refuse` returns an error for the state, returns that error instead. If `copies_leases` is
+    /// true, the view has a copy of the leases.
     pub async fn pin<E: Send + 'static>(
         &self,
+        copies_leases: bool,
         refuse: impl FnOnce(&Resident) -> Option<E> + Send + 'static,
     ) -> Result<Result<(PinnedView, Gate), E>, HostError> {
         let (done, response) = oneshot::channel();
@@ -124,7 +134,12 @@ impl StateReader {
             let (gate, opened) = oneshot::channel();
             let pinned = match refuse(state.resident()) {
                 Some(found) => Ok(Err(found)),
-                None => reader.pin_now().map(|view| Ok((view, Gate(gate)))),
+                None => reader.pin_now().map(|mut view| {
+                    if copies_leases {
+                        view.leases = Some(state.resident().leases.visible().copied().collect());
+                    }
+                    Ok((view, Gate(gate)))
+                }),
             };
             // If the caller has stopped waiting, the gate is dropped here.
             let _ = done.send(pinned);
@@ -146,6 +161,7 @@ impl StateReader {
             generation: transaction.memory.generation,
             memtable_bytes: self.memtable_bytes(),
             locks: transaction.memory.locks.clone(),
+            leases: None,
             transaction: Mutex::new(Some(transaction)),
             records,
         })

@@ -28,7 +28,7 @@ const STATEMENTS_MAX: usize = 64;
 const APPLICATION_ID: i32 = 0x4153_504e;
 
 /// The schema's format version.
-const FORMAT: i32 = 5;
+const FORMAT: i32 = 6;
 
 /// Reads use the `record` view, which joins `kv` with the values in `large`.
 const TABLES: &str = "

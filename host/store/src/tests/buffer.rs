@@ -133,7 +133,11 @@ fn storage_tracks_record_and_change_set_memory_separately() {
     let lease = LeaseId::NONE;
     let record =
         Record { value, version, create_revision: revision, mod_revision: revision, lease };
-    let changes = vec![Change { key: key.clone(), before: Some((&record).into()), after: None }; 5];
+    let changes =
+        vec![
+            Change { key: key.clone(), before: Some((&record).into()), after: None, terms: None };
+            5
+        ];
     state.set(&key, record);
     assert_eq!(state.unwritten_bytes(), 1_003 + RECORD_OVERHEAD_BYTES);
     let shard = super::SHARD;

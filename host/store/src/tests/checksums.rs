@@ -104,7 +104,7 @@ fn storage_wal_that_loses_frames_is_corrupt_only_during_a_checkpoint() {
         let (mut machine, reader) = open_state(dir.path());
         apply(&mut machine, vec![put(1, None, "a", "1")]).await.unwrap();
         machine.flush().await.unwrap();
-        let (view, gate) = reader.pin(|_| None::<()>).await.unwrap().unwrap();
+        let (view, gate) = reader.pin(false, |_| None::<()>).await.unwrap().unwrap();
         drop(gate);
         apply(&mut machine, vec![put(2, None, "b", &"2".repeat(1 << 20))]).await.unwrap();
         machine.flush().await.unwrap();

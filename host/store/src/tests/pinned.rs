@@ -18,7 +18,7 @@ fn puts(range: std::ops::RangeInclusive<u64>) -> Vec<RaftEntry> {
 }
 
 async fn pin(reader: &StateReader) -> (PinnedView, Gate) {
-    let pinned = reader.pin(|resident| (!resident.locks.is_free()).then_some(()));
+    let pinned = reader.pin(false, |resident| (!resident.locks.is_free()).then_some(()));
     pinned.await.unwrap().expect("nothing is locked")
 }
 
@@ -115,8 +115,8 @@ fn storage_gate_of_a_pinned_view_blocks_apply() {
         assert_eq!(value(&reader, "k1").as_deref(), Some("41"));
         assert_eq!(all(&view), ((1..=40).collect(), 40));
         // The gate is released if the pin is rejected or the caller stops waiting.
-        assert_eq!(reader.pin(|_| Some("locked")).await.unwrap().err(), Some("locked"));
-        drop(reader.pin(|_| None::<()>).now_or_never());
+        assert_eq!(reader.pin(false, |_| Some("locked")).await.unwrap().err(), Some("locked"));
+        drop(reader.pin(false, |_| None::<()>).now_or_never());
         apply(&mut machine, puts(81..=120)).await.unwrap();
         drop(view);
         close_state(machine, reader).await;

@@ -132,7 +132,7 @@ fn storage_state_reclaims_the_space_of_deleted_rows() {
         assert!(lengths(dir.path()).0 > 20 << 20);
         apply(&mut machine, vec![put(21, None, "stays", "here")]).await.unwrap();
         // The view still reads the old file and keeps that file's write-ahead log alive.
-        let (view, gate) = reader.pin(|_| None::<()>).await.unwrap().unwrap();
+        let (view, gate) = reader.pin(false, |_| None::<()>).await.unwrap().unwrap();
         drop(gate);
         apply(&mut machine, (22..=40).map(|at| delete(at, &format!("k{}", at - 20))).collect())
             .await
@@ -168,7 +168,7 @@ fn storage_write_ahead_log_is_truncated_when_a_view_is_released() {
         let (mut machine, reader) = open_state(dir.path());
         apply(&mut machine, vec![put(1, None, "k", "first")]).await.unwrap();
         machine.flush().await.unwrap();
-        let (view, gate) = reader.pin(|_| None::<()>).await.unwrap().unwrap();
+        let (view, gate) = reader.pin(false, |_| None::<()>).await.unwrap().unwrap();
         drop(gate);
         let text = "x".repeat(1 << 20);
         apply(&mut machine, (2..=9).map(|index| put(index, None, "k", &text)).collect())

@@ -168,9 +168,9 @@ impl Application {
     async fn use_lease(&self, key: &str) -> Result<(), Error> {
         let leases = self.client.leases();
         let Some(record) = self.client.get(key).await? else {
-            let lease = leases.grant(key, DAY).await?;
-            self.model.granted(lease.id);
             let value = self.unique();
+            let lease = leases.grant(key, lifetime(&value)).await?;
+            self.model.granted(lease.id);
             let put = self.client.transaction().put_expiring(key, &value, lease.into()).commit();
             return self.model.commit(key, Some(leased(&value)), put).await.map(drop);
         };
@@ -199,7 +199,8 @@ impl Application {
         }
         let key = format!("ttl/{number}");
         let value = self.unique();
-        let put = self.client.transaction().put_expiring(&key, &value, ttl(DAY)).commit();
+        let expiry = ttl(lifetime(&value));
+        let put = self.client.transaction().put_expiring(&key, &value, expiry).commit();
         self.model.commit(&key, Some(leased(&value)), put).await.map(drop)
     }
 
@@ -310,6 +311,11 @@ impl Application {
 /// Returns the register's value for a key that has a lease or a TTL.
 pub fn leased(value: &str) -> String {
     format!("{value}, leased")
+}
+
+/// Returns the TTL of the key or lease of a unique value. It outlasts the run.
+pub fn lifetime(value: &str) -> Duration {
+    DAY + Duration::from_millis(value.parse().expect("a unique value is a number"))
 }
 
 pub fn text(bytes: &[u8]) -> String {

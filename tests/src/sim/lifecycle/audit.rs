@@ -2,9 +2,11 @@
 //!
 //! Also checks what relates registers to each other: indexes, pairs and quota usage.
 
-use aspen_client::{Client, Error, ErrorKind, Item, KeyRange, LeaseId, Permission, ScanOptions};
+use aspen_client::{
+    Client, Error, ErrorKind, Item, KeyRange, LeaseId, LeaseInfo, Permission, ScanOptions,
+};
 
-use super::applications::{APP, PRINCIPAL, ROLE, leased, text};
+use super::applications::{APP, PRINCIPAL, ROLE, leased, lifetime, text};
 use super::model::{Values, latest_time};
 use crate::tables;
 
@@ -74,6 +76,20 @@ async fn read_settings(client: &Client, values: &mut Values) -> Result<(), Error
     }
     if policy.principals.keys().any(|principal| principal.as_str() == TENANT) {
         values.insert(PRINCIPAL.into(), "exists".into());
+    }
+    Ok(())
+}
+
+/// Checks that each long-lived key has the TTL or lease with which its value was written.
+pub async fn check_lifetimes(client: &Client) -> Result<(), Error> {
+    for prefix in ["leased/", "ttl/"] {
+        let items = client.scan_all(KeyRange::prefix(prefix), ScanOptions::default()).await?;
+        for Item { key, record } in items {
+            let wanted = lifetime(&text(record.value.as_bytes())).as_millis() as u64;
+            let found = client.leases().of_key(key.as_bytes()).await?;
+            let is_right = |it: &LeaseInfo| it.ttl_ms == wanted && it.left_ms > wanted / 2;
+            assert!(found.as_ref().is_some_and(is_right), "ttl: {key} has {found:?}, not {wanted}");
+        }
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use madsim::task::spawn_local;
 use madsim::time::{Instant, sleep, timeout};
 
 use super::applications::{PRINCIPAL, ROLE};
-use super::audit::{read_all, torn_pairs};
+use super::audit::{check_lifetimes, read_all, torn_pairs};
 use super::changes::insist;
 use super::model::{Cut, Values, latest_time};
 use super::operator::{ACTION_WAIT, Declined, Operator, SHARDS_MAX, abort_all};
@@ -361,6 +361,10 @@ async fn resume(client: &Client, promise: &Promise<'_>) -> Values {
         insist("a repair of the table", || repair_table(client)).await;
     }
 
+    // A recovery from an unfinished reshard may not know a lease's TTL.
+    if promise.is_consistent {
+        insist("reading the TTLs", || check_lifetimes(client)).await;
+    }
     insist("reading the data", || read_all(client)).await
 }
 

@@ -192,7 +192,7 @@ fn process_continuous_backup_restores_any_point_in_time() {
     }
 }
 
-/// A TTL may start and expire between two of the backup's lease listings. Restoring to a time in
+/// A TTL may start and expire between two segments of the backup. Restoring to a time in
 /// that interval must preserve the TTL.
 #[test]
 fn process_backup_follow_captures_short_lived_objects() {
@@ -202,7 +202,7 @@ fn process_backup_follow_captures_short_lived_objects() {
     let follower = Follower::start(&node, &backup, &["--every", "2s"]);
     follower.whole();
     follower.until(moment(&node).0);
-    node.ok(&["put", "deleted", "x", "--ttl", "10m"]);
+    node.ok(&["put", "deleted", "x", "--ttl", "5h"]);
     node.ok(&["put", "ended", "x", "--ttl", "700ms"]);
     let (time, then) = moment(&node);
     assert_eq!(then.lines().count(), 2, "{then}");
@@ -214,8 +214,12 @@ fn process_backup_follow_captures_short_lived_objects() {
     let _server = restored(&backup, &data, &["--to", &text(time)]);
     std::thread::sleep(later);
     assert_eq!(ok(&data, &["get", "deleted"]), "x");
-    let (code, _, errors) = run(&data, &["get", "ended"]);
+    let left = ok(&data, &["get", "deleted", "--ttl"]);
+    assert!(left.starts_with("deleted: ") && left.ends_with(" of 5h left"), "{left}");
+    let (code, _, errors) = run(&data, &["get", "ended", "--ttl"]);
     assert!(code != 0 && errors.contains("not found"), "{errors}");
+    ok(&data, &["txn", "expire deleted never"]);
+    assert_eq!(ok(&data, &["get", "deleted", "--ttl"]), "deleted: does not expire");
 }
 
 #[test]

@@ -60,9 +60,9 @@ fn process_records_hash_is_the_same_in_backup_and_both_clusters() {
     for (manifest, words) in [
         (other, "shard 1 does not match the manifest"),
         (short, "shard 1 is missing"),
-        (newer, "has format 99, but this binary supports format 6"),
+        (newer, "has format 99, but this binary supports format 7"),
         (json!("no manifest"), "manifest.json is corrupt: invalid type"),
-        (json!({ "format": 6 }), "manifest.json is corrupt: missing field"),
+        (json!({ "format": 7 }), "manifest.json is corrupt: missing field"),
     ] {
         std::fs::write(&file, with_checksum(manifest)).unwrap();
         node.fails(&format!("backup check {backup}"), 1, words);

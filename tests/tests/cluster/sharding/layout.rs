@@ -58,6 +58,7 @@ async fn every_read_checks_its_layout_and_its_shard() {
         assert_eq!(ask(&cluster, OTHER, &read).await, wrong_layout, "{read:?}");
         match &mut read {
             Request::Get { keys, .. } => *keys = vec![own.clone(), foreign.clone()],
+            Request::LeaseOfKey { key, .. } => *key = foreign.clone(),
             Request::Scan(ScanRequest { range, .. })
             | Request::Changes(ChangesRequest { range, .. })
             | Request::OpenView { range, .. }

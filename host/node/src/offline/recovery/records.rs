@@ -26,8 +26,7 @@ use crate::offline::recovery::tables::{Fate, fate, is_settled};
 /// pages total 64 MiB.
 const PAGE_BYTES: usize = 256 << 10;
 
-/// The TTL of a hidden lease whose own TTL had not reached the target. A restore assumes the same
-/// for a lease that its backup does not list.
+/// The TTL of a hidden lease whose own TTL had not reached the target.
 const UNKNOWN_TTL_MS: u64 = 600_000;
 
 /// A pass over the recovered records.
