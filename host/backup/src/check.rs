@@ -1,8 +1,10 @@
 //! Backup verification. A backup is valid if every file matches its manifest, no segment is
 //! missing, and the latest point in time is covered by a full backup and all subsequent changes.
 
+use std::collections::HashSet;
+
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::ids::Timestamp;
+use aspen_core::ids::{LeaseId, Timestamp};
 use aspen_core::key::Key;
 use aspen_core::placement::ShardRouter;
 use snafu::ensure;
@@ -14,7 +16,7 @@ use super::files::Files;
 use super::hash::RecordsHash;
 use super::manifest::{Manifest, Totals};
 use super::metadata::{Metadata, decrypt};
-use super::part::PartReader;
+use super::part::{MISSING_LEASE, PartReader};
 use super::restore::Restorable;
 use super::restore_point::{Base, all_bases, find, ranges, valid_ranges, with_ranges};
 
@@ -102,6 +104,13 @@ pub fn check_base(
 ) -> Result<(), BackupError> {
     let router = ShardRouter::new(manifest.shards).ok();
     for (shard, content) in &manifest.content {
+        let mut leases = HashSet::from([LeaseId::NONE]);
+        if let Some(part) = &content.leases {
+            let mut reader = PartReader::open(files, part)?;
+            while let Some(entry) = reader.lease()? {
+                leases.insert(entry.lease);
+            }
+        }
         let mut last = None::<Key>;
         let mut hash = RecordsHash::default();
         for part in &content.records {
@@ -116,16 +125,15 @@ pub fn check_base(
                      revision"
                 );
                 ensure!(is_good, CorruptSnafu { path: files.directory().join(&part.file), reason });
+                if !leases.contains(&record.lease) {
+                    return reader.corrupt(MISSING_LEASE);
+                }
                 hash.add(&key, &record);
                 last = Some(key);
             }
             progress(Totals { keys: part.entries, bytes: part.bytes });
         }
         hash.ensure_matches(files, *shard, content)?;
-        if let Some(part) = &content.leases {
-            let mut reader = PartReader::open(files, part)?;
-            while reader.lease()?.is_some() {}
-        }
     }
     check_metadata(files, &manifest.metadata)
 }

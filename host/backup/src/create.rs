@@ -36,6 +36,9 @@ use super::throttle::Throttle;
 /// Maximum number of shards copied concurrently.
 const CONCURRENT_SHARDS: usize = 16;
 
+/// The IDs of TTLs have no shard, so a listing that starts after this ID omits them.
+pub const AFTER_TTLS: LeaseId = LeaseId::NONE.on(ShardId::new(0));
+
 /// Backs up `client`'s cluster to a directory, or resumes an unfinished backup there. Copies at
 /// most `rate` bytes per second if `rate` is set; otherwise slows down while other clients are
 /// writing. Calls `progress` with the amount copied since the previous call.
@@ -261,6 +264,11 @@ async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest
         }
     }
     drop(watch);
+    // A lease without keys is not in the change log.
+    let lists = router.all().map(|shard| client.leases().list(shard, AFTER_TTLS));
+    for (known, (_, listed)) in leases.values_mut().zip(try_join_all(lists).await?) {
+        known.extend(terms_by_id(listed));
+    }
 
     let mut manifest = new_manifest(client, files, cluster, time).await?;
     for (shard, leases) in leases {

@@ -15,8 +15,7 @@ use std::fs::File;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aspen_client::{
-    Client, Error, ErrorKind, KeyRange, ShardId, Timestamp, Watch, WatchFrom, WatchOptions,
-    WatchToken,
+    Client, Error, ErrorKind, KeyRange, Timestamp, Watch, WatchFrom, WatchOptions, WatchToken,
 };
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
@@ -28,7 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
 use super::check::check_base;
-use super::create::{Fallback, create_with, in_background};
+use super::create::{AFTER_TTLS, Fallback, create_with, in_background};
 use super::error::*;
 use super::files::Files;
 use super::manifest::{Manifest, Part, Totals, is_lost_and_found};
@@ -394,12 +393,10 @@ impl Follower<'_> {
         number: u64,
         time: Timestamp,
     ) -> Result<Option<Part>, BackupError> {
-        // The IDs of TTLs have no shard, so they precede this one.
-        let after = LeaseId::NONE.on(ShardId::new(0));
         let lists = self.client.rerouting(|client| async move {
             let mut lists = vec![];
             for shard in client.router().all() {
-                lists.push((shard, client.leases().list(shard, after).await?.1));
+                lists.push((shard, client.leases().list(shard, AFTER_TTLS).await?.1));
             }
             Ok((client.router(), lists))
         });

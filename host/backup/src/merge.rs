@@ -26,7 +26,7 @@ use super::changes::{SavedChange, SavedSet};
 use super::error::*;
 use super::hash::RecordsHash;
 use super::manifest::{Manifest, Totals};
-use super::part::{LeaseEntry, PartReader};
+use super::part::{LeaseEntry, MISSING_LEASE, PartReader};
 use super::restore_point::RestorePoint;
 
 /// Total size of keys and values, in bytes, at which a part is proposed to the shard's log.
@@ -219,7 +219,7 @@ impl Reader {
                     hash.add(&key, &record);
                     let lease = self.leases.get(&listed_as(shard, record.lease)).copied();
                     if lease.is_none() && record.lease != LeaseId::NONE {
-                        return reader.corrupt("the lease of a record is missing");
+                        return reader.corrupt(MISSING_LEASE);
                     }
                     if let Some(record) = changed.oldest(&key, (record, lease)) {
                         self.add(key, record)?;
@@ -269,7 +269,7 @@ impl Reader {
             let Some(part) = &segment.leases else { continue };
             let mut reader = PartReader::open(&self.restore_point.changes, part)?;
             while let Some((shard, lease)) = reader.lease_of()? {
-                let lease = self.as_of_time(lease, segment.until);
+                // These are not TTLs, so their remaining time does not matter.
                 self.leases.insert(listed_as(shard, lease.lease), lease);
             }
         }

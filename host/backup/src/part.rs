@@ -37,12 +37,15 @@ pub const RECORD_HEAD: usize = 38;
 /// Size of an encoded lease in bytes.
 pub const LEASE_BYTES: usize = 33;
 
+/// The reason why a full backup is corrupt if a shard's leases do not match its records.
+pub const MISSING_LEASE: &str = "the lease of a record is missing";
+
 /// A lease as stored in a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseEntry {
     pub lease: LeaseId,
     pub ttl_ms: u64,
-    /// The lease's remaining time in milliseconds, as of its full backup, change set or segment.
+    /// The lease's remaining time in milliseconds, when it was saved.
     pub left_ms: u64,
     /// True if the lease implements a key's TTL.
     pub is_private: bool,

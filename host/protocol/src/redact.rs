@@ -222,7 +222,6 @@ impl<'a> Redactor<'a> {
             || job.spec.alias().is_some_and(|alias| grant.deploy(alias).is_ok())
     }
 
-    /// Removes the parts of a cause that may concern keys that the watcher may not read.
     fn change_set(&self, set: &mut ChangeSet) {
         if self.grant.read_range(&KeyRange::all()).is_err() {
             self.cause(&mut set.cause);
@@ -233,6 +232,7 @@ impl<'a> Redactor<'a> {
         }
     }
 
+    /// Removes the parts of a cause that may concern keys that the watcher may not read.
     fn cause(&self, cause: &mut Cause) {
         match cause {
             Cause::Timer { name, .. } => self.key(name),

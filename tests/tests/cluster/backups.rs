@@ -52,6 +52,24 @@ async fn full_backup_keeps_the_ttls_and_leases_of_concurrent_writes() {
 }
 
 #[tokio::test]
+async fn backup_without_the_lease_of_a_record_fails_its_check() {
+    let cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
+    let client = cluster.client().await;
+    let key =
+        (0..).map(|it| format!("{it}")).find(|it| client.router().shard(it.as_bytes()).get() == 1);
+    put(&client, &key.unwrap(), DAY).await;
+    let files = Files::new(&cluster.dir.path().join("backup"), Keys::default());
+    let mut manifest = aspen_backup::create(&client, &files, None, drop).await.unwrap();
+    aspen_backup::check(&files, drop).unwrap();
+
+    manifest.content.get_mut(&1).unwrap().leases = None;
+    manifest.complete(&files).unwrap();
+    let error = aspen_backup::check(&files, drop).map(drop).unwrap_err().to_string();
+    assert!(error.contains("the lease of a record is missing"), "{error}");
+    cluster.stop().await;
+}
+
+#[tokio::test]
 async fn snapshot_of_a_backup_lists_all_its_leases_after_they_have_ended() {
     let cluster = Cluster::with_shards(1, 1, Timing::default()).await;
     let client = cluster.client().await;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use aspen_backup::{
     self as backup, BackupError, Files, FollowEvent, FollowOptions, Keys, Restorable,
 };
-use aspen_client::{Client, Error, ErrorKind, KeyRange, ScanOptions, WatchFrom, WatchOptions, ttl};
+use aspen_client::{Client, Error, ErrorKind, KeyRange, ScanOptions, WatchFrom, WatchOptions};
 use aspen_core::ids::{ComponentHash, Revision, ShardId};
 use aspen_fuzz::share::Share;
 use aspen_node::Timing;
@@ -370,7 +370,8 @@ async fn followed(saved: &Files, component: &[u8]) -> Model {
     let client = store.client();
     let mut model = Model::default();
     client.functions().upload("saved", component.to_vec()).await.unwrap();
-    client.put_expiring("leased", "", ttl(Duration::from_secs(3_600))).await.unwrap();
+    let lease = client.leases().grant("leased", Duration::from_secs(3_600)).await.unwrap();
+    client.put_expiring("leased", "", lease.into()).await.unwrap();
     model.write(&client, KEYS).await;
     let writes = async {
         until("a full backup", async || backup::latest(saved).is_ok()).await;
