@@ -5,11 +5,12 @@
 //! positions in tuples. It passes through options and lists. Guarantees that checking takes time in
 //! proportion to the size of the arguments.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use rust_decimal::Decimal;
 
-use super::case_name::unescape_case;
+use super::case_name::{escape_case, unescape_case};
 use super::signature::{FunctionSignature, Type};
 use crate::refusal::Refusal;
 use crate::val::Val;
@@ -30,19 +31,20 @@ impl FunctionSignature {
         if !(1..=PRECISION_MAX).contains(&precision) || scale > precision {
             return Err("a decimal has 1 to 28 digits, including its decimal places");
         }
-        if path.len() > PATH_BYTES_MAX {
-            return Err("the path of @digits is too long");
-        }
 
         // WIT escapes keywords with `%`.
         let labels = path.split('.').map(|label| label.trim_start_matches('%'));
         let names = Vec::from_iter(labels.map(unescape_case));
+        let key = Vec::from_iter(names.iter().map(|name| path_part(name))).join(".");
+        if path.len().max(key.len()) > PATH_BYTES_MAX {
+            return Err("the path of @digits is too long");
+        }
         let param = self.params.iter().find(|param| param.name == names[0]);
-        let members = names[1..].iter().map(|name| &**name);
+        let members = names[1..].iter().cloned();
         if !param.is_some_and(|param| is_decimal(&param.ty, members)) {
             return Err("@digits must name a decimal in its parameters");
         }
-        self.digits.insert(names.join("."), (precision, scale));
+        self.digits.insert(key, (precision, scale));
         Ok(())
     }
 
@@ -77,7 +79,7 @@ impl FunctionSignature {
                         scale < old_scale || precision.saturating_sub(scale) < old_whole
                     }
                     // A case that the earlier type lacked has no earlier numbers.
-                    None => is_decimal(&old.ty, members.split('.').skip(1)),
+                    None => is_decimal(&old.ty, members.split('.').skip(1).map(unescape_case)),
                 };
                 if is_narrower {
                     narrowed.push((path.as_str(), precision, scale));
@@ -88,10 +90,19 @@ impl FunctionSignature {
     }
 }
 
+/// Returns a name as part of a path. A case stays escaped if its name would be ambiguous there.
+fn path_part(name: &str) -> Cow<'_, str> {
+    if name.contains('.') || unescape_case(name) != name {
+        escape_case(name).into()
+    } else {
+        name.into()
+    }
+}
+
 /// Returns true if the names select a decimal in `ty`.
-fn is_decimal<'a>(mut ty: &Type, names: impl Iterator<Item = &'a str>) -> bool {
+fn is_decimal<'a>(mut ty: &Type, names: impl Iterator<Item = Cow<'a, str>>) -> bool {
     for name in names {
-        match member(ty, name) {
+        match member(ty, &name) {
             Some(inner) => ty = inner,
             None => return false,
         }
@@ -133,7 +144,7 @@ impl Checker<'_> {
         if length > 0 {
             self.path.push('.');
         }
-        self.path.push_str(name);
+        self.path.push_str(&path_part(name));
         self.value(val)?;
         self.path.truncate(length);
         Ok(())
@@ -204,6 +215,23 @@ mod tests {
             let checked = signature.check_digits(&[Val::List(vec![case])]);
             assert_eq!(checked.is_ok(), is_valid, "{number}");
         }
+    }
+
+    #[test]
+    fn case_with_a_dot_in_its_name_has_a_path_of_its_own() {
+        let mut before = signature();
+        let pair = Type::Tuple(vec![Type::Decimal, Type::Decimal]);
+        let cases = vec![("A".into(), Some(pair)), ("A.1".into(), Some(Type::Decimal))];
+        before.params[0].ty = Type::List(Type::Variant(cases).into());
+        before.declare_digits(["x.A.1", "4", "2"]).unwrap();
+        let number = Val::Decimal("123.456".parse().unwrap());
+        let args = [Val::List(vec![Val::Variant("A.1".into(), Some(number.into()))])];
+        assert!(before.check_digits(&args).is_ok());
+
+        let mut after = before.clone();
+        after.declare_digits(["x.utf8-x412e31", "4", "2"]).unwrap();
+        assert!(after.check_digits(&args).is_err());
+        assert_eq!(after.narrowed_digits(&before), [("x.utf8-x412e31", 4, 2)]);
     }
 
     #[test]
