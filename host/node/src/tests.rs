@@ -466,7 +466,8 @@ async fn historical_snapshot_reads_a_bounded_amount_of_changes() {
     let node = store.node().local();
     store.client().put("old", "1").await.unwrap();
     let time = node.replica(SHARD).unwrap().reader.header().committed;
-    let snapshot = Snapshot::historical(time);
+    let (charge, charged) = std::sync::mpsc::channel();
+    let snapshot = Snapshot::historical(time, move |units| charge.send(units).unwrap());
     snapshot.catch_up(node, SHARD).await.unwrap();
     for number in 0..VALUES {
         store.client().put(format!("new/{number}"), vec![7; 1 << 20]).await.unwrap();
@@ -479,6 +480,8 @@ async fn historical_snapshot_reads_a_bounded_amount_of_changes() {
     }
     let refused = read().await.unwrap_err().to_string();
     assert!(refused.contains("MiB of changes"), "{refused}");
+    // The query has not ended, but its reads have been charged.
+    assert!(charged.try_iter().sum::<u64>() >= QUERY_CHANGES_BYTES_MAX >> 17);
     store.close().await;
 }
 

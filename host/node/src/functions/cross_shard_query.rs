@@ -28,10 +28,6 @@ use crate::reads::Snapshot;
 use crate::replica::Replica;
 use crate::replication::{local_leader, local_replica};
 
-/// The size of the changes that a historical query may undo for one budget unit. Reading them takes
-/// about as long as a unit of fuel.
-const UNIT_CHANGE_BYTES: u64 = 128 << 10;
-
 /// What a query records about its reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Tracing {
@@ -67,7 +63,14 @@ pub async fn query_cross_shard(
     }
     let mut snapshot = match at {
         None => Snapshot::latest(node).await?,
-        Some(At::Time(time)) => Snapshot::historical(time),
+        Some(At::Time(time)) => {
+            let payer = runner.access.grants.find(PeerId::from_bytes(*caller.as_bytes()));
+            Snapshot::historical(time, move |units| {
+                if let Some(client) = &payer {
+                    client.account.meter.charge(units);
+                }
+            })
+        }
         Some(At::Revision(_)) => {
             let reason = "a revision belongs to one shard; specify a time instead".into();
             return Err(ErrorReply::Invalid { reason });
@@ -76,11 +79,6 @@ pub async fn query_cross_shard(
     let mut compactions = 0..1;
     loop {
         let ran = run(runner, &replica, caller, call, &snapshot, tracing).await;
-        if snapshot.is_historical()
-            && let Some(client) = runner.access.grants.find(PeerId::from_bytes(*caller.as_bytes()))
-        {
-            client.account.meter.charge(snapshot.change_bytes() / UNIT_CHANGE_BYTES);
-        }
         // A new snapshot includes a write that could not be undone.
         let is_outdated = match ran {
             Err(ErrorReply::ValueNotKept { .. }) => Instant::now() < until,

@@ -42,6 +42,10 @@ use crate::reads::historical::{pass, undo, wait_until_applied};
 use crate::replica::{Replica, failed};
 use crate::replication::{LocalNode, local_replica, send_to_leader};
 
+/// The size of the changes that a historical query may undo for one budget unit. Reading them takes
+/// about as long as a unit of fuel.
+const UNIT_CHANGE_BYTES: u64 = 128 << 10;
+
 /// The coordinator's side of a snapshot. The shards keep no state for it.
 #[derive(Clone)]
 pub struct Snapshot {
@@ -54,6 +58,8 @@ pub struct Snapshot {
     kind: Kind,
     /// The size of the changes that have been read to undo them, on all nodes. Clones share it.
     change_bytes: Arc<AtomicU64>,
+    /// Charges budget units for reading those changes, if the snapshot is historical.
+    charge: Option<Arc<dyn Fn(u64) + Send + Sync>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -109,29 +115,36 @@ impl Snapshot {
             applied,
             kind,
             change_bytes: Arc::default(),
+            charge: None,
         })
     }
 
-    /// Returns a snapshot at a time that a client chose.
-    pub fn historical(time: Timestamp) -> Self {
+    /// Returns a snapshot at a time that a client chose. Its reads pass their cost in budget units
+    /// to `charge`.
+    pub fn historical(time: Timestamp, charge: impl Fn(u64) + Send + Sync + 'static) -> Self {
         Self {
             time,
             included: BTreeMap::new(),
             applied: BTreeMap::new(),
             kind: Kind::Historical,
             change_bytes: Arc::default(),
+            charge: Some(Arc::new(charge)),
         }
     }
 
-    /// Returns the size of the changes that the snapshot's reads have had to read.
-    pub fn change_bytes(&self) -> u64 {
-        self.change_bytes.load(Ordering::Relaxed)
+    /// Counts the changes that a read has undone. The client is charged at once, because it may
+    /// abandon the query.
+    fn count_changes(&self, bytes: u64) {
+        let before = self.change_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if let Some(charge) = &self.charge {
+            charge((before + bytes) / UNIT_CHANGE_BYTES - before / UNIT_CHANGE_BYTES);
+        }
     }
 
     /// Returns true if a historical snapshot may read no more changes. Fuel does not bound that
     /// work, because it depends on where the replicas are.
     fn is_exhausted(&self) -> bool {
-        self.is_historical() && self.change_bytes() >= QUERY_CHANGES_BYTES_MAX
+        self.is_historical() && self.change_bytes.load(Ordering::Relaxed) >= QUERY_CHANGES_BYTES_MAX
     }
 
     pub fn is_historical(&self) -> bool {
@@ -168,7 +181,7 @@ impl Snapshot {
         if view.is_none() && !self.is_exhausted() {
             let mut bytes = 0;
             view = reader.pin_historical(&|_| true, at, &mut bytes).ok().and_then(Result::ok);
-            self.change_bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.count_changes(bytes);
         }
         match view {
             Some(view) if view.header().router == router && !view.header().is_sealed() => {
@@ -214,7 +227,7 @@ impl Snapshot {
             SnapshotStep::Read { at: self.at(shard), is_historical: self.is_historical(), fetch };
         match send(node, shard, step).await? {
             SnapshotReply::Read { fetched, change_bytes } => {
-                self.change_bytes.fetch_add(change_bytes, Ordering::Relaxed);
+                self.count_changes(change_bytes);
                 Ok(fetched)
             }
             _ => Err(no_response(shard)),
