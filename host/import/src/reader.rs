@@ -304,6 +304,7 @@ impl<R: BufRead> Reader<R> {
         let may_quote_nulls = self.has_assumed_version
             && self.csv.as_ref().is_some_and(|(options, _)| !options.copy_text)
             && !columns.clone().any(|it| it.has_had_null);
+        let mut in_utc = vec![];
         for column in columns {
             let name = &column.field.name;
             if column.has_had_empty && may_quote_nulls {
@@ -312,11 +313,15 @@ impl<R: BufRead> Reader<R> {
                 ));
             }
             if column.parser.has_assumed_utc {
-                notes.insert(format!("times without an offset in {name} are taken as UTC"));
+                in_utc.push(name.to_string());
             }
             if let Some(default) = column.default.as_ref().filter(|_| column.has_used_default) {
                 notes.insert(format!("nulls in {name} are replaced with its default, {default}"));
             }
+        }
+        if !in_utc.is_empty() {
+            let names = in_utc.join(", ");
+            notes.insert(format!("times without an offset in {names} are taken as UTC"));
         }
         notes
     }
