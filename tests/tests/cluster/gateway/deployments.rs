@@ -40,7 +40,10 @@ async fn statement_follows_a_deployment_or_reports_its_changed_result() {
     functions.upload("bank", renamed("bank", "to-balance", "to-capital")).await.unwrap();
     let left = match &*driver.exchange(&transfer).await {
         "2|E 0A000|Z I" => 9,
-        "2|E 08007|Z I" => 8,
+        "2|E 08007|Z I" => {
+            assert_eq!(driver.error(b'D'), r#"{"from_balance":"8","to_capital":"12"}"#);
+            8
+        }
         other => panic!("{other}"),
     };
     assert_eq!(driver.exchange(&transfer).await, "2|E 0A000|Z I");
