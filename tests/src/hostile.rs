@@ -413,7 +413,7 @@ impl Hostile {
             Request::Components,
             Request::CloseView { view },
             Request::Lease { shard: lease.shard().unwrap_or(shard), lease },
-            Request::Leases { shard, after: lease, view: Some(view) },
+            Request::Leases { shard, after: lease, filter: LeaseFilter::View(view) },
             Request::Describe { component: ComponentRef::Hash(component) },
             Request::History { name: name("vault") },
             Request::Component { component, offset: number },

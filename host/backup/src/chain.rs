@@ -40,8 +40,7 @@ pub struct Segment {
     pub token: String,
     /// The change files, in revision order for each shard.
     pub changes: Vec<Part>,
-    /// The file that holds the leases, other than TTLs, that the same run of the backup process has
-    /// not saved in an earlier segment.
+    /// The file of the leases that had no keys just after `until`, if there were any.
     pub leases: Option<Part>,
     /// The reshards up to `until`, oldest first: the first commit time and the shard count.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

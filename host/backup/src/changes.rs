@@ -3,7 +3,7 @@
 //! ```text
 //! change set   u16 shard | u64 revision | u64 commit time in ms | u32 number of changes | changes
 //! change       u8 kind: see `SavedChange` | record | its lease, if it has one: see `part.rs`
-//! lease        u16 shard | lease: see `part.rs`
+//! empty lease  u64 time by which it was granted, in ms | lease: see `part.rs`
 //! ```
 //!
 //! Numbers are little-endian. Out of scope: previous values and causes, which a restore does not
@@ -72,9 +72,13 @@ impl PartWriter {
         self.add(&entry)
     }
 
-    /// Adds a lease and the shard that it belongs to.
-    pub fn lease_of(&mut self, shard: ShardId, lease: &LeaseEntry) -> Result<(), BackupError> {
-        self.add(&[&shard.get().to_le_bytes()[..], &lease.to_bytes()].concat())
+    /// Adds a lease without keys that was granted no later than `granted`.
+    pub fn empty_lease(
+        &mut self,
+        granted: Timestamp,
+        lease: &LeaseEntry,
+    ) -> Result<(), BackupError> {
+        self.add(&[&granted.get().to_le_bytes()[..], &lease.to_bytes()].concat())
     }
 }
 
@@ -113,12 +117,12 @@ impl PartReader {
         Ok(Some(SavedSet { shard, revision, time, changes }))
     }
 
-    /// Reads the next lease and its shard, or returns `None` at the end of an intact file.
-    pub fn lease_of(&mut self) -> Result<Option<(ShardId, LeaseEntry)>, BackupError> {
-        let Some([low, high, lease @ ..]) = self.entry::<{ 2 + LEASE_BYTES }>()? else {
-            return Ok(None);
-        };
-        let shard = ShardId::new(u16::from_le_bytes([low, high]));
-        Ok(Some((shard, LeaseEntry::from_bytes(&lease))))
+    /// Reads the next lease without keys and the time by which it was granted, or returns `None` at
+    /// the end of an intact file.
+    pub fn empty_lease(&mut self) -> Result<Option<(Timestamp, LeaseEntry)>, BackupError> {
+        let Some(granted) = self.entry()? else { return Ok(None) };
+        let mut lease = [0; LEASE_BYTES];
+        self.fill(&mut lease)?;
+        Ok(Some((Timestamp::new(u64::from_le_bytes(granted)), LeaseEntry::from_bytes(&lease))))
     }
 }

@@ -153,7 +153,7 @@ fn check_segment(
     }
     if let Some(part) = &segment.leases {
         let mut reader = PartReader::open(files, part)?;
-        while reader.lease_of()?.is_some() {}
+        while reader.empty_lease()?.is_some() {}
     }
     check_metadata(files, &segment.metadata)
 }

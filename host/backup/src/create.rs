@@ -18,7 +18,6 @@ use aspen_client::{
     Client, Error, ErrorKind, Item, KeyRange, ReadAt, ScanOptions, ShardId, Timestamp, WatchOptions,
 };
 use aspen_core::bug::{Bug, is_injected};
-use aspen_core::change::LeaseTerms;
 use aspen_core::ids::{LeaseId, Revision};
 use aspen_core::state::LeaseImage;
 use futures::future::try_join_all;
@@ -35,9 +34,6 @@ use super::throttle::Throttle;
 
 /// Maximum number of shards copied concurrently.
 const CONCURRENT_SHARDS: usize = 16;
-
-/// The IDs of TTLs have no shard, so a listing that starts after this ID omits them.
-pub const AFTER_TTLS: LeaseId = LeaseId::NONE.on(ShardId::new(0));
 
 /// Backs up `client`'s cluster to a directory, or resumes an unfinished backup there. Copies at
 /// most `rate` bytes per second if `rate` is set; otherwise slows down while other clients are
@@ -160,7 +156,7 @@ async fn create_from_view(
     let lists = try_join_all(router.all().map(|shard| scan.leases(shard)));
     for (shard, (now, leases)) in router.all().zip(lists.await.context(NoHistorySnafu)?) {
         // Unlike a historical read, a snapshot read does not wait for each shard to reach one time.
-        add_leases(files, &mut manifest, shard, terms_by_id(leases), now)?;
+        add_leases(files, &mut manifest, shard, exact_entries(leases, now))?;
     }
     copy_metadata(client, files, &mut manifest).await?;
     // A view expires within minutes, so the copy is not throttled unless the operator sets a rate
@@ -246,33 +242,41 @@ async fn begin(client: &Client, files: &Files, cluster: u128) -> Result<Manifest
 
     let router = client.router();
     let lists = router.all().map(|shard| client.leases().list(shard, LeaseId::NONE));
-    let mut leases = BTreeMap::new();
-    for (shard, (_, listed)) in router.all().zip(try_join_all(lists).await?) {
-        leases.insert(shard, terms_by_id(listed));
-    }
+    let listed = try_join_all(lists).await?;
 
     // The watermark waits until every shard has applied all changes up to its time.
     let watermark = client.watermark(KeyRange::backed_up()).await?;
     let time = watermark.time;
+    let mut leases = BTreeMap::new();
+    for (shard, (_, listed)) in router.all().zip(listed) {
+        let entry = |it: &LeaseImage| (it.lease, LeaseEntry::new(it.lease, it.terms(), time));
+        leases.insert(shard, BTreeMap::from_iter(listed.iter().map(entry)));
+    }
     while let Some(set) = watch.recv_until(&watermark).await? {
         // Only a reshard adds a shard, and the backup then starts again.
         let Some(known) = leases.get_mut(&set.shard) else { continue };
         for change in set.changes.iter().filter(|_| set.time <= time) {
             if let (Some(after), Some(terms)) = (&change.after, change.terms) {
-                known.entry(after.lease).or_insert(terms);
+                known.entry(after.lease).or_insert(LeaseEntry::new(after.lease, terms, time));
             }
         }
     }
     drop(watch);
-    // A lease without keys is not in the change log.
-    let lists = router.all().map(|shard| client.leases().list(shard, AFTER_TTLS));
-    for (known, (_, listed)) in leases.values_mut().zip(try_join_all(lists).await?) {
-        known.extend(terms_by_id(listed));
+
+    // A lease without keys existed at that time if it existed before, and still does.
+    let lists = router.all().map(|shard| client.leases().without_keys(shard));
+    for (known, listed) in leases.values_mut().zip(try_join_all(lists).await?) {
+        for image in listed {
+            if known.contains_key(&image.lease) || granted_by(&image) <= time {
+                let entry = LeaseEntry::new(image.lease, image.terms(), time);
+                known.insert(image.lease, LeaseEntry { needs_no_keys: true, ..entry });
+            }
+        }
     }
 
     let mut manifest = new_manifest(client, files, cluster, time).await?;
     for (shard, leases) in leases {
-        add_leases(files, &mut manifest, shard, leases, time)?;
+        add_leases(files, &mut manifest, shard, leases.into_values())?;
     }
     manifest.save_pending(files)?;
     Ok(manifest)
@@ -292,9 +296,21 @@ async fn new_manifest(
     Ok(manifest)
 }
 
-/// Returns the terms of each lease.
-pub fn terms_by_id(leases: impl IntoIterator<Item = LeaseImage>) -> BTreeMap<LeaseId, LeaseTerms> {
-    leases.into_iter().map(|image| (image.lease, image.terms())).collect()
+/// Returns a time no earlier than the grant of a lease. Expiry times only move forward, except when
+/// the lease is about to be removed with its owner.
+pub fn granted_by(lease: &LeaseImage) -> Timestamp {
+    lease.due.before(lease.ttl_ms)
+}
+
+/// Describes the leases of a shard whose records are saved in the same state, at `time`.
+pub fn exact_entries(
+    leases: impl IntoIterator<Item = LeaseImage>,
+    time: Timestamp,
+) -> impl Iterator<Item = LeaseEntry> {
+    leases.into_iter().map(move |image| LeaseEntry {
+        needs_no_keys: !image.is_private,
+        ..LeaseEntry::new(image.lease, image.terms(), time)
+    })
 }
 
 /// Saves a shard's leases, and adds their file to the manifest.
@@ -302,10 +318,9 @@ fn add_leases(
     files: &Files,
     manifest: &mut Manifest,
     shard: ShardId,
-    leases: BTreeMap<LeaseId, LeaseTerms>,
-    time: Timestamp,
+    leases: impl Iterator<Item = LeaseEntry>,
 ) -> Result<(), BackupError> {
-    let leases = Some(save_leases(files, shard.get(), leases, time)?);
+    let leases = Some(save_leases(files, shard.get(), leases)?);
     manifest.content.insert(shard.get(), ShardContent { leases, ..ShardContent::default() });
     Ok(())
 }
@@ -379,16 +394,15 @@ impl ShardCopy {
     }
 }
 
-/// Saves a shard's leases with the time that they have left at `time`.
+/// Saves a shard's leases.
 pub fn save_leases(
     files: &Files,
     shard: u16,
-    leases: BTreeMap<LeaseId, LeaseTerms>,
-    time: Timestamp,
+    leases: impl Iterator<Item = LeaseEntry>,
 ) -> Result<Part, BackupError> {
     let mut file = PartWriter::create(files, format!("shard-{shard}.leases.gz"))?;
-    for (lease, terms) in leases {
-        file.add(&LeaseEntry::new(lease, terms, time).to_bytes())?;
+    for lease in leases {
+        file.add(&lease.to_bytes())?;
     }
     file.finish()
 }

@@ -10,7 +10,7 @@
 //! triggers a new base backup, as does the loss of files from the directory.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -20,14 +20,14 @@ use aspen_client::{
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::change::ChangeSet;
 use aspen_core::ids::LeaseId;
-use aspen_core::placement::ShardRouter;
+use aspen_core::state::LeaseImage;
 use futures::future::{FutureExt, Shared};
 use snafu::{ResultExt, ensure};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::chain::{CHANGES, Segment, begins_after, numbered, numbers, readable};
 use super::check::check_base;
-use super::create::{AFTER_TTLS, Fallback, create_with, in_background};
+use super::create::{Fallback, create_with, granted_by, in_background};
 use super::error::*;
 use super::files::Files;
 use super::manifest::{Manifest, Part, Totals, is_lost_and_found};
@@ -281,10 +281,8 @@ struct Follower<'a> {
     last: Segment,
     /// The metadata of the last segment of this run.
     metadata: Metadata,
-    /// The leases of the last listing, all of which this run has saved.
-    leases: BTreeSet<LeaseId>,
-    /// The layout under which those leases were listed.
-    router: ShardRouter,
+    /// The leases in the last segment of this run, with the times by which they were granted.
+    empty_leases: Option<BTreeMap<LeaseId, Timestamp>>,
 }
 
 impl Follower<'_> {
@@ -300,7 +298,7 @@ impl Follower<'_> {
         let number = numbers(&files)?.last().copied().unwrap_or(0);
         let last = Segment::read(&files, number).ok().filter(|_| !progress.is_broken.get());
         let from = |from| client.watch(KeyRange::backed_up(), WatchOptions::default().from(from));
-        let (metadata, leases, router) = Default::default();
+        let (metadata, empty_leases) = Default::default();
         if let Some((token, last)) = last.and_then(|last| Some((last.token.parse().ok()?, last))) {
             let is_expired = is_injected(Bug::ForgetStart);
             match from(if is_expired { WatchFrom::Now } else { WatchFrom::Token(token) }).await {
@@ -308,7 +306,7 @@ impl Follower<'_> {
                 watch => {
                     let watch = watch?;
                     progress.since.set(Some(Timestamp::default()));
-                    return Ok(Follower { client, files, watch, last, metadata, leases, router });
+                    return Ok(Follower { client, files, watch, last, metadata, empty_leases });
                 }
             }
         }
@@ -317,7 +315,7 @@ impl Follower<'_> {
         let last = Segment { recipients: files.recipients(), ..first };
         progress.since.set(Some(since));
         progress.is_broken.set(false);
-        Ok(Follower { client, files, watch, last, metadata, leases, router })
+        Ok(Follower { client, files, watch, last, metadata, empty_leases })
     }
 
     /// Saves segments periodically until the chain is broken. Saves a final segment when `stop`
@@ -364,12 +362,15 @@ impl Follower<'_> {
         }
         let changes = write(parts, batch).await?.finish()?;
         let change_sets = changes.iter().map(|part| part.entries).sum();
-        let leases = self.save_leases(number, mark.time).await?;
+        let leases = self.list_empty_leases().await?;
+        let granted = leases.iter().map(|(granted, image)| (image.lease, *granted)).collect();
+        let before = self.empty_leases.replace(granted);
         let token = self.watch.token().to_string();
         let until = mark.time.get();
         let reshards = self.client.layouts().into_iter().skip(1);
         let reshards = reshards.map(|it| (it.time.get(), it.router.shards())).collect();
-        let is_quiet = changes.is_empty() && leases.is_none() && metadata == self.metadata;
+        let is_quiet =
+            changes.is_empty() && before == self.empty_leases && metadata == self.metadata;
         let last = Segment { reshards, ..self.last.clone() };
         self.last = if is_quiet && !last.token.is_empty() {
             // Extend the last segment.
@@ -378,6 +379,7 @@ impl Follower<'_> {
             self.metadata = metadata.clone();
             let name = format!("segment-{number}.metadata.json");
             let metadata = metadata::encrypt(&self.files, metadata, name)?;
+            let leases = self.save_leases(number, &leases, mark.time)?;
             let after = last.until;
             let is_first = last.token.is_empty();
             Segment { number, is_first, after, until, token, changes, leases, metadata, ..last }
@@ -386,43 +388,37 @@ impl Follower<'_> {
         Ok(change_sets)
     }
 
-    /// Saves the leases that clients refer to, unless an earlier segment has them. A write is saved
-    /// with its lease, so this matters only for the leases without keys.
-    async fn save_leases(
-        &mut self,
+    /// Returns the leases that have no keys, each with a time by which it was granted. The others
+    /// are saved with the writes of their keys.
+    async fn list_empty_leases(&self) -> Result<Vec<(Timestamp, LeaseImage)>, BackupError> {
+        let lists = self.client.rerouting(|client| async move {
+            let mut all = vec![];
+            for shard in client.router().all() {
+                all.extend(client.leases().without_keys(shard).await?);
+            }
+            Ok(all)
+        });
+        let mut leases = vec![];
+        for image in lists.await? {
+            // A renewal hides the time of the grant, so the first listing knows it best.
+            let known = self.empty_leases.as_ref().and_then(|known| known.get(&image.lease));
+            leases.push((known.copied().unwrap_or(granted_by(&image)), image));
+        }
+        Ok(leases)
+    }
+
+    fn save_leases(
+        &self,
         number: u64,
+        leases: &[(Timestamp, LeaseImage)],
         time: Timestamp,
     ) -> Result<Option<Part>, BackupError> {
-        let lists = self.client.rerouting(|client| async move {
-            let mut lists = vec![];
-            for shard in client.router().all() {
-                lists.push((shard, client.leases().list(shard, AFTER_TTLS).await?.1));
-            }
-            Ok((client.router(), lists))
-        });
-        let (router, lists) = lists.await?;
-        // A reshard moves leases.
-        if std::mem::replace(&mut self.router, router) != router {
-            self.leases.clear();
-        }
-
-        let mut new = vec![];
-        let mut listed = BTreeSet::new();
-        for (shard, leases) in lists {
-            for image in leases {
-                listed.insert(image.lease);
-                if !self.leases.contains(&image.lease) {
-                    new.push((shard, LeaseEntry::new(image.lease, image.terms(), time)));
-                }
-            }
-        }
-        self.leases = listed;
-        if new.is_empty() {
+        if leases.is_empty() {
             return Ok(None);
         }
         let mut file = PartWriter::create(&self.files, format!("segment-{number}.leases.gz"))?;
-        for (shard, lease) in new {
-            file.lease_of(shard, &lease)?;
+        for (granted, image) in leases {
+            file.empty_lease(*granted, &LeaseEntry::new(image.lease, image.terms(), time))?;
         }
         file.finish().map(Some)
     }

@@ -153,7 +153,7 @@ pub struct Reader {
     is_same: bool,
     /// The new cluster's starting counters.
     floors: Floors,
-    /// The listed leases as of the restore time, by [`listed_as`].
+    /// The leases of the full backup, as of the restore time.
     leases: BTreeMap<(ShardId, LeaseId), LeaseEntry>,
     /// The last lease number assigned on each shard.
     next_lease: BTreeMap<ShardId, LeaseId>,
@@ -193,6 +193,10 @@ impl Reader {
     /// Reads the entire backup.
     pub fn read(mut self) -> Result<Read, BackupError> {
         self.read_leases()?;
+        // With another layout, a lease without keys has no shard.
+        if self.is_same {
+            self.add_empty_leases()?;
+        }
         let mut changed = ChangedKeys::default();
         let time = self.restore_point.time;
         let base = Timestamp::new(self.restore_point.manifest.time);
@@ -217,7 +221,7 @@ impl Reader {
                 let mut reader = PartReader::open(&self.restore_point.base, part)?;
                 while let Some((key, record)) = reader.record()? {
                     hash.add(&key, &record);
-                    let lease = self.leases.get(&listed_as(shard, record.lease)).copied();
+                    let lease = self.leases.get(&(shard, record.lease)).copied();
                     if lease.is_none() && record.lease != LeaseId::NONE {
                         return reader.corrupt(MISSING_LEASE);
                     }
@@ -248,35 +252,45 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads the leases and sends to the new cluster the ones that clients refer to by ID.
+    /// Reads the leases of the full backup.
     fn read_leases(&mut self) -> Result<(), BackupError> {
-        let base_time = self.restore_point.manifest.time;
-        // An earlier reshard may have moved a lease away from the shard in its ID.
-        let mut moved = HashMap::new();
         for (shard, content) in &self.restore_point.manifest.content {
-            let shard = ShardId::new(*shard);
             let Some(part) = &content.leases else { continue };
             let mut reader = PartReader::open(&self.restore_point.base, part)?;
             while let Some(lease) = reader.lease()? {
-                let lease = self.as_of_time(lease, base_time);
-                self.leases.insert(listed_as(shard, lease.lease), lease);
-                moved.extend(
-                    lease.lease.shard().filter(|it| *it != shard).map(|_| (lease.lease, shard)),
-                );
+                let lease = self.as_of_time(lease, self.restore_point.manifest.time);
+                self.leases.insert((ShardId::new(*shard), lease.lease), lease);
             }
         }
-        for segment in self.restore_point.segments.iter().rev() {
-            let Some(part) = &segment.leases else { continue };
-            let mut reader = PartReader::open(&self.restore_point.changes, part)?;
-            while let Some((shard, lease)) = reader.lease_of()? {
-                // These are not TTLs, so their remaining time does not matter.
-                self.leases.insert(listed_as(shard, lease.lease), lease);
+        Ok(())
+    }
+
+    /// Adds the leases without keys that are known to have existed at the restore time. The holder
+    /// of a lease that had ended, or that was granted later, must not be able to renew it.
+    fn add_empty_leases(&mut self) -> Result<(), BackupError> {
+        let mut leases = vec![];
+        match self.restore_point.segments.first().map(|newest| &newest.leases) {
+            None => {
+                let known = self.leases.iter().filter(|(_, lease)| lease.needs_no_keys);
+                leases.extend(known.map(|((shard, _), lease)| (*shard, *lease)));
+            }
+            Some(None) => {}
+            Some(Some(part)) => {
+                // A reshard before the full backup may have moved a lease from the shard in its ID.
+                let shared = self.leases.keys().filter(|(_, lease)| lease.shard().is_some());
+                let shards: HashMap<_, _> = shared.map(|(shard, lease)| (*lease, *shard)).collect();
+                let mut reader = PartReader::open(&self.restore_point.changes, part)?;
+                while let Some((granted, lease)) = reader.empty_lease()? {
+                    let shard = shards.get(&lease.lease).copied().or(lease.lease.shard());
+                    if let Some(shard) = shard.filter(|shard| self.router.has(*shard))
+                        && granted <= self.restore_point.time
+                    {
+                        leases.push((shard, lease));
+                    }
+                }
             }
         }
-        let shared = self.leases.iter().filter(|(_, lease)| self.is_same && !lease.is_private);
-        let shared = shared.map(|((shard, id), lease)| (*moved.get(id).unwrap_or(shard), *lease));
-        // The last segment may list leases from after a later reshard.
-        for (shard, lease) in Vec::from_iter(shared.filter(|it| self.router.has(it.0))) {
+        for (shard, lease) in leases {
             self.part(shard).0.leases.push(image(&lease));
             if self.part(shard).0.leases.len() >= PART_LEASES {
                 self.send(shard)?;
@@ -296,11 +310,12 @@ impl Reader {
                 (self.floors.revision, self.floors.revision);
             if let Some(lease) = &mut lease {
                 let last = self.next_lease.entry(shard).or_insert(self.floors.lease);
+                let is_private = lease.is_private();
                 let mut new = || {
                     *last = last.next();
-                    if lease.is_private { *last } else { last.on(shard) }
+                    if is_private { *last } else { last.on(shard) }
                 };
-                lease.lease = if lease.is_private {
+                lease.lease = if is_private {
                     new()
                 } else {
                     *self.renumbered.entry((lease.lease, shard)).or_insert_with(new)
@@ -354,15 +369,11 @@ impl Reader {
     }
 }
 
-/// Identifies a lease of `shard`. One that clients refer to has the same ID on any shard.
-fn listed_as(shard: ShardId, lease: LeaseId) -> (ShardId, LeaseId) {
-    (lease.shard().unwrap_or(shard), lease)
-}
-
 /// Converts a lease for the new cluster. Leases that clients keep alive get their full TTL again,
 /// because clients need time to find the new cluster.
 fn image(lease: &LeaseEntry) -> LeaseImage {
-    let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = *lease;
+    let is_private = lease.is_private();
+    let LeaseEntry { lease, ttl_ms, left_ms, owner, needs_no_keys: _ } = *lease;
     let left_ms = if is_private { left_ms } else { ttl_ms };
     let left_ms = if is_injected(Bug::EndLeases) { 0 } else { left_ms };
     LeaseImage {

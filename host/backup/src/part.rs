@@ -3,7 +3,7 @@
 //! ```text
 //! record   u16 key length | u32 value length | u64 version | u64 create revision |
 //!          u64 mod revision | u64 lease | key | value
-//! lease    u64 lease | u64 TTL in ms | u64 time left in ms | u8 1 if private to one key |
+//! lease    u64 lease | u64 TTL in ms | u64 time left in ms | u8 1 if it needs no keys |
 //!          u64 owner
 //! ```
 //!
@@ -47,8 +47,9 @@ pub struct LeaseEntry {
     pub ttl_ms: u64,
     /// The lease's remaining time in milliseconds, when it was saved.
     pub left_ms: u64,
-    /// True if the lease implements a key's TTL.
-    pub is_private: bool,
+    /// True if the lease is known to have existed at the time of its full backup. Any other is
+    /// restored only with a record that has it.
+    pub needs_no_keys: bool,
     pub owner: Owner,
 }
 
@@ -56,15 +57,19 @@ impl LeaseEntry {
     /// Describes a lease as of `time`.
     pub fn new(lease: LeaseId, terms: LeaseTerms, time: Timestamp) -> LeaseEntry {
         let LeaseTerms { ttl_ms, due, owner } = terms;
-        let is_private = lease.shard().is_none();
-        LeaseEntry { lease, ttl_ms, left_ms: due.since(time), is_private, owner }
+        LeaseEntry { lease, ttl_ms, left_ms: due.since(time), needs_no_keys: false, owner }
+    }
+
+    /// Returns true if the lease implements a key's TTL.
+    pub fn is_private(&self) -> bool {
+        self.lease.shard().is_none()
     }
 
     /// Encodes the lease in the file format.
     pub fn to_bytes(self) -> Vec<u8> {
-        let LeaseEntry { lease, ttl_ms, left_ms, is_private, owner } = self;
+        let LeaseEntry { lease, ttl_ms, left_ms, needs_no_keys, owner } = self;
         let mut bytes = [lease.get(), ttl_ms, left_ms].map(u64::to_le_bytes).concat();
-        bytes.push(u8::from(is_private));
+        bytes.push(u8::from(needs_no_keys));
         bytes.extend(owner.get().to_le_bytes());
         bytes
     }
@@ -75,7 +80,7 @@ impl LeaseEntry {
             lease: LeaseId::new(number(bytes, 0)),
             ttl_ms: number(bytes, 8),
             left_ms: number(bytes, 16),
-            is_private: bytes[24] != 0,
+            needs_no_keys: bytes[24] != 0,
             owner: Owner::new(number(bytes, 25)),
         }
     }

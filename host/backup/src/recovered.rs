@@ -10,7 +10,7 @@ use aspen_core::view::{HostError, Record, View};
 use aspen_node::{Recovered, RecoveredShard};
 use snafu::ResultExt;
 
-use super::create::{ShardCopy, save_leases, terms_by_id};
+use super::create::{ShardCopy, exact_entries, save_leases};
 use super::error::*;
 use super::files::Files;
 use super::manifest::{Manifest, ShardContent, Totals};
@@ -72,7 +72,7 @@ pub fn save_recovered(
     let mut leases = records.into_leases();
     for (shard, copy) in router.all().zip(copies) {
         let own = leases.remove(&shard).unwrap_or_default();
-        let leases = Some(save_leases(files, shard.get(), terms_by_id(own.into_values()), time)?);
+        let leases = Some(save_leases(files, shard.get(), exact_entries(own.into_values(), time))?);
         manifest.content.insert(shard.get(), ShardContent { leases, ..copy.finish(revision)? });
     }
     manifest.metadata = metadata::encrypt(files, listed, "metadata.json".into())?;

@@ -7,7 +7,7 @@ use aspen_core::key::Key;
 use aspen_core::placement::tag_hash;
 use aspen_core::state::LeaseImage;
 use aspen_core::transaction::{Expiry, Operation, OperationResult, Transact};
-use aspen_protocol::{LeaseInfo, request};
+use aspen_protocol::{LeaseFilter, LeaseInfo, request};
 
 use crate::arguments::to_key;
 use crate::client::Client;
@@ -145,11 +145,26 @@ impl Leases<'_> {
     pub async fn list(
         self,
         shard: ShardId,
+        after: LeaseId,
+    ) -> Result<(Timestamp, Vec<LeaseImage>), Error> {
+        self.list_filtered(shard, after, LeaseFilter::All).await
+    }
+
+    /// Returns a shard's leases that have no keys, for a backup.
+    #[doc(hidden)]
+    pub async fn without_keys(self, shard: ShardId) -> Result<Vec<LeaseImage>, Error> {
+        Ok(self.list_filtered(shard, LeaseId::NONE, LeaseFilter::WithoutKeys).await?.1)
+    }
+
+    async fn list_filtered(
+        self,
+        shard: ShardId,
         mut after: LeaseId,
+        filter: LeaseFilter,
     ) -> Result<(Timestamp, Vec<LeaseImage>), Error> {
         let mut all = vec![];
         loop {
-            let request = request::Leases { shard, after, view: None };
+            let request = request::Leases { shard, after, filter };
             let page = self.client.send(shard, request).await?;
             after = page.leases.last().map_or(after, |last| last.lease);
             all.extend(page.leases);
@@ -166,7 +181,7 @@ impl Leases<'_> {
         let after = LeaseId::new(u64::MAX);
         let pages = self
             .client
-            .read_all_shards(|shard| request::Leases { shard, after, view: None })
+            .read_all_shards(|shard| request::Leases { shard, after, filter: LeaseFilter::All })
             .await?;
         let revision = pages.iter().map(|(_, page)| page.revision).max();
         let lease = pages.iter().map(|(_, page)| page.last_lease).max();

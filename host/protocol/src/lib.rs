@@ -43,8 +43,8 @@ pub use metrics::{
     ApplyActivity, JobHealth, MemoryUse, NodeActivity, NodeMetrics, RequestKind, RequestMetrics,
 };
 pub use parameters::{
-    ChangesFrom, ChangesRequest, Consistency, JoinProof, LiveCursor, LiveUpdate, PROTOCOL_VERSION,
-    Query, RowFields, ScanRequest, UNROUTED,
+    ChangesFrom, ChangesRequest, Consistency, JoinProof, LeaseFilter, LiveCursor, LiveUpdate,
+    PROTOCOL_VERSION, Query, RowFields, ScanRequest, UNROUTED,
 };
 pub use request::{Incoming, Request, Response, TypedRequest, Validated};
 pub use scan_token::ScanToken;

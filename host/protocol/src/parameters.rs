@@ -153,3 +153,14 @@ pub struct ScanRequest {
     /// ignored.
     pub view: Option<ViewId>,
 }
+
+/// The leases that a listing includes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseFilter {
+    /// The current leases, including those that implement TTLs.
+    All,
+    /// The current leases that have no keys.
+    WithoutKeys,
+    /// The leases in a view of [`KeyRange::backed_up`] from [`crate::Request::OpenView`].
+    View(ViewId),
+}

@@ -204,14 +204,9 @@ requests! {
         -> Watermark { revision: Revision };
 
     /// List a shard's leases with ids greater than `after`. Must be sent to the leader of `shard`,
-    /// or to the node that holds `view`.
-    read Leases {
-        shard: ShardId,
-        after: LeaseId,
-        /// A view of [`KeyRange::backed_up`] from [`Request::OpenView`], whose leases are listed
-        /// instead of the current ones.
-        view: Option<ViewId>,
-    } -> Leases(info::LeasePage);
+    /// or to the node that holds the view.
+    read Leases { shard: ShardId, after: LeaseId, filter: parameters::LeaseFilter }
+        -> Leases(info::LeasePage);
 
     /// Get part of a component, starting at byte `offset`. Must be sent to the leader of shard 0.
     read Component { component: ComponentHash, offset: u64 } -> ComponentPart(info::ComponentPart);

@@ -137,6 +137,40 @@ async fn continuous_backup_keeps_ttls_and_leases_that_end_before_it_sees_them() 
 }
 
 #[tokio::test]
+async fn restore_has_no_lease_that_had_ended_or_was_granted_later() {
+    let cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
+    let client = cluster.client().await;
+    let files = Files::new(&cluster.dir.path().join("backup"), Keys::default());
+    let grant = async || client.leases().grant("near", DAY).await.unwrap();
+    let [empty, revoked_empty] = [grant().await, grant().await];
+    let revoked = put_leased(&client, "revoked", DAY).await;
+    let held = put_leased(&client, "held", DAY).await;
+    follow_past(&client, &files, now(&client).await).await;
+    let base = aspen_backup::ranges(&files).unwrap()[0].0;
+
+    client.leases().revoke(revoked).await.unwrap();
+    client.leases().revoke(revoked_empty).await.unwrap();
+    let new = grant().await;
+    let time = now(&client).await;
+    let later = grant().await;
+    follow_past(&client, &files, time).await;
+
+    let all = [empty, revoked_empty, revoked, held, new, later];
+    for (time, wanted) in [(base, &all[..4]), (time, &[empty, held, new])] {
+        let path = cluster.dir.path().join(time.get().to_string());
+        let store = aspen_node::open_sharded(path, SHARDS).await.unwrap();
+        let point = Restorable::find(&files, Some(time)).unwrap();
+        point.restore(store.node(), true, drop).await.unwrap();
+        for lease in all {
+            let renewed = store.client().leases().keep_alive(lease).await;
+            assert_eq!(renewed.is_ok(), wanted.contains(&lease), "{lease:?} at {time}");
+        }
+        store.close().await;
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test]
 async fn continuous_backup_does_not_extend_a_ttl_while_the_cluster_is_idle() {
     let cluster = Cluster::with_shards(1, SHARDS, Timing::default()).await;
     let client = cluster.client().await;

@@ -28,7 +28,8 @@ use aspen_net::{Handler, IrohConfig, IrohTransport, Purpose, Transport};
 use aspen_node::{NodeHandler, Timing};
 use aspen_protocol::authorize::authorize;
 use aspen_protocol::{
-    ChangesFrom, ChangesRequest, Consistency, ErrorReply, Query, Request, Response, ScanRequest,
+    ChangesFrom, ChangesRequest, Consistency, ErrorReply, LeaseFilter, Query, Request, Response,
+    ScanRequest,
 };
 use aspen_server::server::{BoundServer, Server};
 use aspen_tests::cluster::{from_node, pause, to_node};
@@ -168,7 +169,7 @@ fn about_the_cluster() -> Vec<Request> {
         Request::RaiseProtocol,
         Request::ReplayCall { shard, revision: Revision::new(1), component },
         Request::Lease { shard, lease: LeaseId::new(1) },
-        Request::Leases { shard, after: LeaseId::new(1), view: None },
+        Request::Leases { shard, after: LeaseId::new(1), filter: LeaseFilter::All },
         Request::ChangeLog { shard },
         Request::Verify { shard },
         Request::Verified { shard, index: LogIndex::new(0) },

@@ -370,7 +370,9 @@ async fn followed(saved: &Files, component: &[u8]) -> Model {
     let client = store.client();
     let mut model = Model::default();
     client.functions().upload("saved", component.to_vec()).await.unwrap();
-    let lease = client.leases().grant("leased", Duration::from_secs(3_600)).await.unwrap();
+    let grant = async || client.leases().grant("leased", Duration::from_secs(3_600)).await.unwrap();
+    // Only a lease without keys gives a segment a file of leases.
+    let [lease, _] = [grant().await, grant().await];
     client.put_expiring("leased", "", lease.into()).await.unwrap();
     model.write(&client, KEYS).await;
     let writes = async {

@@ -150,7 +150,9 @@ async fn records(store: &Store, tag: &str) {
     }
     client.put(format!("{tag}gone/7"), "again").await.unwrap();
     client.put(format!("{tag}empty"), "").await.unwrap();
-    let lease = client.leases().grant(tag, Duration::from_millis(DAY)).await.unwrap();
+    let grant = async || client.leases().grant(tag, Duration::from_millis(DAY)).await.unwrap();
+    // A continuous backup saves a lease without keys in another way.
+    let [lease, _] = [grant().await, grant().await];
     for n in 0..2 {
         client.put_expiring(format!("{tag}leased/{n}"), "alive", lease.into()).await.unwrap();
     }

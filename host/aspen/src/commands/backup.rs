@@ -68,9 +68,9 @@ pub struct Backup {
 /// Backup throttling options.
 #[derive(Debug, Args)]
 pub struct Copying {
-    /// Maximum bytes of records per second, such as 16MiB, or `max` for no limit. By default, a
-    /// backup is throttled during its first five minutes if the write load is heavy and the cluster
-    /// has at most 16 shards
+    /// Maximum bytes of records per second, such as 16MiB and at least 64KiB, or `max` for no
+    /// limit. By default, a backup is throttled during its first five minutes if the write load is
+    /// heavy and the cluster has at most 16 shards
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     pub rate: Option<u64>,
     #[command(flatten)]

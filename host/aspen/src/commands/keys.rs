@@ -91,7 +91,8 @@ pub struct Get {
     /// Read as of a past time: 10m (ago), 2030-01-31T08:00:00Z, or r42 (shard revision 42).
     #[arg(long, value_name = "TIME", conflicts_with = "stale", value_parser = at)]
     pub at: Option<ReadAt>,
-    /// Print the time that remains of the key's TTL or lease, instead of its value.
+    /// Print the time that remains of the key's TTL or lease, instead of its value. With --json,
+    /// print the fields key, lease, ttl_ms and left_ms. Not allowed with --at, --stale or --raw.
     #[arg(long, conflicts_with_all = ["raw", "stale", "at"])]
     pub ttl: bool,
     /// Print the key's value, version, revisions and lease as JSON.
@@ -198,6 +199,12 @@ const COLUMNS: [&str; 6] = ["key", "value", "version", "create_revision", "mod_r
 /// Writes a key.
 pub async fn put(client: &Client, options: &Put) -> Result<(), Failure> {
     let Put { key, value, ttl, lease, force, idempotency, json } = options;
+    if let Some(lease) = lease.filter(|lease| lease.shard().is_none()) {
+        return Err(Failure::usage(format!(
+            "lease {lease} is the TTL of one key and cannot be shared: use --ttl, or a lease from \
+             `aspen lease grant`"
+        )));
+    }
     let client = &idempotency.client(client)?;
     let mut bytes = value.as_bytes().to_vec();
     if value == "-" {
@@ -260,6 +267,9 @@ async fn print_ttl(client: &Client, Get { key, json, .. }: &Get) -> Result<(), F
         return Err(Failure::not_found(format!("{key}: not found")));
     }
     let text = match &info {
+        Some(info) if info.lease.shard().is_some() => {
+            format!("{key}: {}, in lease {}", time_left(info), info.lease)
+        }
         Some(info) => format!("{key}: {}", time_left(info)),
         None => format!("{key}: does not expire"),
     };

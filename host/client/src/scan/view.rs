@@ -17,7 +17,7 @@ use aspen_core::sync::Mutex;
 use aspen_core::view::{At, Page};
 use aspen_net::PeerAddr;
 use aspen_protocol::{
-    Consistency, ErrorReply, LeasePage, ScanRequest, TypedRequest, ViewInfo, request,
+    Consistency, ErrorReply, LeaseFilter, LeasePage, ScanRequest, TypedRequest, ViewInfo, request,
 };
 use futures::future::join_all;
 use tokio::sync::{OnceCell, oneshot};
@@ -234,7 +234,7 @@ impl View {
     pub async fn leases(&self, shard: ShardId) -> Result<(Timestamp, Vec<LeaseImage>), Error> {
         let holder = self.holder(shard, None).await?;
         let list = async |after| {
-            let request = request::Leases { shard, after, view: Some(holder.view) };
+            let request = request::Leases { shard, after, filter: LeaseFilter::View(holder.view) };
             holder.send(&self.client, shard, request).await
         };
         let LeasePage { time, mut leases, mut more, .. } = list(LeaseId::NONE).await?;

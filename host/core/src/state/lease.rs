@@ -219,6 +219,13 @@ impl Leases {
         later.filter(|image| !image.is_hidden())
     }
 
+    /// Like [`Self::after`], for the leases that have no keys.
+    pub fn without_keys(&self, after: LeaseId) -> impl Iterator<Item = &LeaseImage> {
+        // A private lease always has a key.
+        let later = self.by_id.range(after.max(FIRST_SHARED).next()..).map(|(_, lease)| lease);
+        later.filter(|lease| lease.keys == 0 && !lease.image.is_hidden()).map(|lease| &lease.image)
+    }
+
     /// Adds or replaces a hidden lease, which becomes visible at the switch.
     pub(crate) fn import(&mut self, image: LeaseImage) {
         self.reserve(image.lease, image.is_private, image.owner);

@@ -19,7 +19,7 @@ use aspen_core::transaction::{Expectation, Operation, Read, Transact, WriteOp};
 use aspen_core::view::At;
 use aspen_protocol::authorize::authorize;
 use aspen_protocol::{
-    ChangesFrom, ChangesRequest, Consistency, JoinProof, Query, Request, ScanRequest,
+    ChangesFrom, ChangesRequest, Consistency, JoinProof, LeaseFilter, Query, Request, ScanRequest,
 };
 use proptest::prelude::*;
 
@@ -283,7 +283,10 @@ fn requests() -> Vec<(Request, Vec<&'static str>)> {
         (Request::RaiseProtocol, vec!["admin"]),
         (Request::Lease { shard, lease: LeaseId::new(1) }, vec![]),
         (Request::LeaseOfKey { shard, key: key("k") }, vec!["read:k"]),
-        (Request::Leases { shard, after: LeaseId::new(1), view: None }, vec!["backup"]),
+        (
+            Request::Leases { shard, after: LeaseId::new(1), filter: LeaseFilter::All },
+            vec!["backup"],
+        ),
         (Request::Timers { shard, filter: timers_of("shop"), after: None }, vec!["deploy:shop"]),
         (Request::Verify { shard }, vec!["admin"]),
         (Request::Verified { shard, index: LogIndex::new(0) }, vec!["admin"]),

@@ -11,7 +11,7 @@
 use aspen_core::bug::{Bug, is_injected};
 use aspen_core::ids::{LayoutId, ShardId};
 use aspen_core::placement::ShardRouter;
-use aspen_protocol::{ChangesFrom, ChangesRequest, ErrorReply, Request};
+use aspen_protocol::{ChangesFrom, ChangesRequest, ErrorReply, LeaseFilter, Request};
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{POLL_INTERVAL, SEALED_WAIT};
@@ -84,7 +84,7 @@ pub fn outlives_layout(request: &Request) -> bool {
         Request::ReleaseKeys { .. } => true,
         Request::OpenHistorical { .. } => is_injected(Bug::HistoryWhenSealed),
         Request::Scan(scan) => scan.view.is_some(),
-        Request::Leases { view, .. } => view.is_some(),
+        Request::Leases { filter, .. } => matches!(filter, LeaseFilter::View(_)),
         Request::Changes(changes) => changes.from != ChangesFrom::Now,
         _ => false,
     }

@@ -9,7 +9,7 @@ use aspen_core::limits::SCAN_ENTRIES_MAX;
 use aspen_core::state::{Header, LeaseImage, Resident};
 use aspen_core::view::View;
 use aspen_protocol::request::{LeaseOfKey, Leases};
-use aspen_protocol::{Consistency, ErrorReply, LeaseInfo, LeasePage};
+use aspen_protocol::{Consistency, ErrorReply, LeaseFilter, LeaseInfo, LeasePage};
 
 use crate::reads::changes::settled;
 use crate::replica::{Replica, failed};
@@ -18,14 +18,17 @@ use crate::replication::{LocalNode, local_replica, synced_leader};
 /// Returns up to [`SCAN_ENTRIES_MAX`] of a shard's leases with ids greater than `after`.
 pub async fn leases(
     node: &LocalNode,
-    Leases { shard, after, view }: Leases,
+    Leases { shard, after, filter }: Leases,
 ) -> Result<LeasePage, ErrorReply> {
-    if let Some(view) = view {
+    if let LeaseFilter::View(view) = filter {
         return leases_of_view(&*local_replica(node, shard)?, view, after);
     }
     let replica = synced_leader(node, shard).await?;
     let clock = replica.now();
     let inspect = move |_: &dyn View, resident: &Resident, header: Header| {
+        if filter == LeaseFilter::WithoutKeys {
+            return Ok(page(resident.leases.without_keys(after), header, clock));
+        }
         Ok(page(resident.leases.after(after), header, clock))
     };
     replica.reader.inspect(inspect).await.map_err(failed)

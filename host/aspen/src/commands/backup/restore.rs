@@ -128,7 +128,7 @@ pub async fn run(options: &Restore) -> Result<(), Failure> {
     }
     if shards.is_some_and(|shards| shards != before) {
         eprintln!(
-            "the backup has {before} shards; resharding changed the revisions, lease IDs and \
+            "the backup's shard count is {before}; resharding changed the revisions, lease IDs and \
              records hash"
         );
     } else if spans_reshard {
