@@ -110,18 +110,22 @@ impl Client {
     pub async fn commit(&self, command: impl Into<Transact>) -> Result<Commit, Error> {
         let transact = &command.into();
         self.rerouting(|client| async move {
-            let committed = client.commit_routed(transact.clone()).await;
-            match (&committed, only_lease(transact)) {
-                (Err(error), Some(lease))
-                    if matches!(
-                        error.refusal(),
-                        Some(Refusal::LeaseUnknown { .. } | Refusal::LeaseElsewhere { .. })
-                    ) && Box::pin(client.find_lease(lease)).await? =>
-                {
-                    Box::pin(client.commit_routed(transact.clone())).await
-                }
-                _ => committed,
+            let mut committed = client.commit_routed(transact.clone()).await;
+            let Some(lease) = only_lease(transact) else { return committed };
+            let is_absent = |committed: &Result<Commit, Error>| {
+                matches!(
+                    committed.as_ref().err().and_then(Error::refusal),
+                    Some(Refusal::LeaseUnknown { .. } | Refusal::LeaseElsewhere { .. })
+                )
+            };
+            if is_absent(&committed) && Box::pin(client.find_lease(lease)).await? {
+                committed = Box::pin(client.commit_routed(transact.clone())).await;
             }
+            // After a restore, the ID of a lease that is gone may name a shard that does not exist.
+            if is_absent(&committed) {
+                return Err(Refusal::LeaseUnknown { lease }.into());
+            }
+            committed
         })
         .await
     }
