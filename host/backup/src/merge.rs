@@ -268,28 +268,12 @@ impl Reader {
     /// Adds the leases without keys that are known to have existed at the restore time. The holder
     /// of a lease that had ended, or that was granted later, must not be able to renew it.
     fn add_empty_leases(&mut self) -> Result<(), BackupError> {
-        let mut leases = vec![];
-        match self.restore_point.segments.first().map(|newest| &newest.leases) {
-            None => {
-                let known = self.leases.iter().filter(|(_, lease)| lease.needs_no_keys);
-                leases.extend(known.map(|((shard, _), lease)| (*shard, *lease)));
-            }
-            Some(None) => {}
-            Some(Some(part)) => {
-                // A reshard before the full backup may have moved a lease from the shard in its ID.
-                let shared = self.leases.keys().filter(|(_, lease)| lease.shard().is_some());
-                let shards: HashMap<_, _> = shared.map(|(shard, lease)| (*lease, *shard)).collect();
-                let mut reader = PartReader::open(&self.restore_point.changes, part)?;
-                while let Some((granted, lease)) = reader.empty_lease()? {
-                    let shard = shards.get(&lease.lease).copied().or(lease.lease.shard());
-                    if let Some(shard) = shard.filter(|shard| self.router.has(*shard))
-                        && granted <= self.restore_point.time
-                    {
-                        leases.push((shard, lease));
-                    }
-                }
-            }
-        }
+        let leases = if self.restore_point.segments.is_empty() {
+            let known = self.leases.iter().filter(|(_, lease)| lease.needs_no_keys);
+            known.map(|((shard, _), lease)| (*shard, *lease)).collect()
+        } else {
+            self.empty_leases_of_segments()?
+        };
         for (shard, lease) in leases {
             self.part(shard).0.leases.push(image(&lease));
             if self.part(shard).0.leases.len() >= PART_LEASES {
@@ -297,6 +281,31 @@ impl Reader {
             }
         }
         Ok(())
+    }
+
+    /// Returns the leases of the newest segment that were granted by the restore time.
+    fn empty_leases_of_segments(&self) -> Result<Vec<(ShardId, LeaseEntry)>, BackupError> {
+        // The shard of each lease that was granted by then. A reshard before the full backup may
+        // have moved a lease from the shard in its ID.
+        let shared = self.leases.keys().filter(|(_, lease)| lease.shard().is_some());
+        let mut shards: HashMap<_, _> = shared.map(|(shard, lease)| (*lease, *shard)).collect();
+
+        // After a restart, a continuous backup does not know the times that it had saved before.
+        let mut newest = vec![];
+        for segment in self.restore_point.segments.iter().rev() {
+            newest.clear();
+            let Some(part) = &segment.leases else { continue };
+            let mut reader = PartReader::open(&self.restore_point.changes, part)?;
+            while let Some((granted, entry)) = reader.empty_lease()? {
+                if granted <= self.restore_point.time
+                    && let Some(shard) = entry.lease.shard().filter(|it| self.router.has(*it))
+                {
+                    shards.entry(entry.lease).or_insert(shard);
+                }
+                newest.push(entry);
+            }
+        }
+        Ok(newest.into_iter().filter_map(|it| Some((*shards.get(&it.lease)?, it))).collect())
     }
 
     fn add(&mut self, key: Key, leased: Leased<Record>) -> Result<(), BackupError> {

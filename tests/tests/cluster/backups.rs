@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use aspen_backup::{Files, FollowOptions, Keys, Restorable};
 use aspen_client::{
-    Client, ErrorKind, Expiry, Item, Key, KeyRange, Lease, ReadAt, Retention, ScanOptions, ShardId,
-    Timestamp, Transact, WriteOp, ttl,
+    Client, ErrorKind, Expiry, Item, Key, KeyRange, Lease, LeaseId, ReadAt, Retention, ScanOptions,
+    ShardId, Timestamp, Transact, WriteOp, ttl,
 };
 use aspen_core::limits::SCAN_ENTRIES_MAX;
 use aspen_node::Timing;
@@ -153,9 +153,12 @@ async fn restore_has_no_lease_that_had_ended_or_was_granted_later() {
     let new = grant().await;
     let time = now(&client).await;
     let later = grant().await;
+    // The stopped backup must not take this for the grant.
+    client.leases().keep_alive(empty).await.unwrap();
+    let foreign = Lease { shard: ShardId::new(9), id: LeaseId::new(1).on(ShardId::new(9)) };
     follow_past(&client, &files, time).await;
 
-    let all = [empty, revoked_empty, revoked, held, new, later];
+    let all = [empty, revoked_empty, revoked, held, new, later, foreign];
     for (time, wanted) in [(base, &all[..4]), (time, &[empty, held, new])] {
         let path = cluster.dir.path().join(time.get().to_string());
         let store = aspen_node::open_sharded(path, SHARDS).await.unwrap();
@@ -163,7 +166,8 @@ async fn restore_has_no_lease_that_had_ended_or_was_granted_later() {
         point.restore(store.node(), true, drop).await.unwrap();
         for lease in all {
             let renewed = store.client().leases().keep_alive(lease).await;
-            assert_eq!(renewed.is_ok(), wanted.contains(&lease), "{lease:?} at {time}");
+            let refused = (!wanted.contains(&lease)).then_some(ErrorKind::NotFound);
+            assert_eq!(renewed.err().map(|it| it.kind()), refused, "{lease:?} at {time}");
         }
         store.close().await;
     }
