@@ -80,18 +80,21 @@ async fn read_settings(client: &Client, values: &mut Values) -> Result<(), Error
     Ok(())
 }
 
-/// Checks that each long-lived key has the TTL or lease with which its value was written.
-pub async fn check_lifetimes(client: &Client) -> Result<(), Error> {
+/// Returns the long-lived keys that lack the TTL or lease with which their values were written.
+pub async fn wrong_lifetimes(client: &Client) -> Result<Vec<(String, Option<LeaseInfo>)>, Error> {
+    let mut wrong = vec![];
     for prefix in ["leased/", "ttl/"] {
         let items = client.scan_all(KeyRange::prefix(prefix), ScanOptions::default()).await?;
         for Item { key, record } in items {
             let wanted = lifetime(&text(record.value.as_bytes())).as_millis() as u64;
             let found = client.leases().of_key(key.as_bytes()).await?;
             let is_right = |it: &LeaseInfo| it.ttl_ms == wanted && it.left_ms > wanted / 2;
-            assert!(found.as_ref().is_some_and(is_right), "ttl: {key} has {found:?}, not {wanted}");
+            if !found.as_ref().is_some_and(is_right) {
+                wrong.push((key.to_string(), found));
+            }
         }
     }
-    Ok(())
+    Ok(wrong)
 }
 
 /// Returns the pairs whose keys differ.

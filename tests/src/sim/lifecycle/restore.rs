@@ -20,7 +20,7 @@ use madsim::task::spawn_local;
 use madsim::time::{Instant, sleep, timeout};
 
 use super::applications::{PRINCIPAL, ROLE};
-use super::audit::{check_lifetimes, read_all, torn_pairs};
+use super::audit::{read_all, torn_pairs, wrong_lifetimes};
 use super::changes::insist;
 use super::model::{Cut, Values, latest_time};
 use super::operator::{ACTION_WAIT, Declined, Operator, SHARDS_MAX, abort_all};
@@ -305,6 +305,15 @@ impl Operator {
             self.machines.during(insist("a delete", || model.write(&names, None, delete()))).await;
         }
 
+        let wrong = self.machines.during(insist("the TTLs", || wrong_lifetimes(&client))).await;
+        for (key, lease) in &wrong {
+            // A reshard copies keys before their leases. The report lists such keys as uncertain.
+            assert!((promise.cut)(key).is_none(), "ttl: {what}: {key} has {lease:?}");
+            let (names, model) = ([key.as_str()], self.model.clone());
+            let delete = || model.write(&names, None, client.delete(key));
+            self.machines.during(insist("a delete", delete)).await;
+        }
+
         Box::pin(self.install_applications()).await;
         for _ in 0..2 {
             self.add_node().await.unwrap_or_else(|it| panic!("{what}: a join fails: {}", it.0));
@@ -361,10 +370,6 @@ async fn resume(client: &Client, promise: &Promise<'_>) -> Values {
         insist("a repair of the table", || repair_table(client)).await;
     }
 
-    // A recovery from an unfinished reshard may not know a lease's TTL.
-    if promise.is_consistent {
-        insist("reading the TTLs", || check_lifetimes(client)).await;
-    }
     insist("reading the data", || read_all(client)).await
 }
 
