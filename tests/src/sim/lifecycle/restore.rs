@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use aspen_backup::{self as backup, BackupError, Files, FollowOptions, Keys, Manifest, Restorable};
-use aspen_client::{Client, Error, ErrorKind, Timestamp};
+use aspen_client::{Client, Error, ErrorKind, Retention, Timestamp};
 use aspen_core::entry::Command;
 use aspen_functions::{CodeCache, WasmFunctions};
 use aspen_node::{NodeError, Recovered, recover};
@@ -20,7 +20,7 @@ use madsim::task::spawn_local;
 use madsim::time::{Instant, sleep, timeout};
 
 use super::applications::{PRINCIPAL, ROLE};
-use super::audit::{read_all, torn_pairs, wrong_lifetimes};
+use super::audit::{RETENTION, read_all, torn_pairs, wrong_lifetimes};
 use super::changes::insist;
 use super::model::{Cut, Values, latest_time};
 use super::operator::{ACTION_WAIT, Declined, Operator, SHARDS_MAX, abort_all};
@@ -153,8 +153,12 @@ impl Operator {
         }
 
         // Under the space alarm, a change log may discard what the backup has not read yet.
-        let may_end_in_gap = self.machines.has_full_disk();
+        let has_full_disk = self.machines.has_full_disk();
         self.stop_cluster().await;
+        // So does turning it off.
+        let retentions = self.model.since(RETENTION, 0);
+        let was_off = retentions.iter().flatten().any(|it| it.contains("ms: 0,"));
+        let may_end_in_gap = has_full_disk || was_off;
         let ranges = backup::ranges(&files).unwrap_or_else(|error| panic!("restore: {error}"));
         let (first, last) = ranges[rand::random_range(0..ranges.len())];
         let time = Timestamp::new(rand::random_range(first.get()..=last.get()));
@@ -290,7 +294,13 @@ impl Operator {
         let found = self.machines.during(resume(&client, &promise)).await;
         // Credentials are never restored, and the policy is as of the time at which it was listed.
         assert_eq!(found.get(PRINCIPAL), None, "{what}: the tenant has kept its credentials");
-        self.model.check(what, &found, |name| match name {
+        let mut checked = found.clone();
+        // A cluster that has lost its retention has the default.
+        if (promise.cut)(RETENTION).is_none() {
+            let default = format!("{:?}", Retention::default());
+            checked.retain(|name, value| name != RETENTION || *value != default);
+        }
+        self.model.check(what, &checked, |name| match name {
             ROLE | PRINCIPAL => None,
             _ => (promise.cut)(name),
         });
