@@ -5,11 +5,11 @@
 //! ```
 //!
 //! Guarantees a consistent snapshot across all shards: complete transactions, their dependencies,
-//! and every commit acknowledged before the backup began. A backup blocks no other work. An
-//! interrupted backup resumes with the remaining shards, copying them as of the same timestamp, or
+//! and every commit acknowledged before the backup began. Copying the records blocks no other work.
+//! An interrupted backup resumes with the remaining shards, as of the same timestamp, or
 //! restarts if the cluster has dropped the changes made since that timestamp. If the change log is
 //! disabled or is missing a required old value, or if the shards' times are far apart, the backup
-//! uses a snapshot read.
+//! uses a snapshot read, which pauses apply while each shard copies its leases.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

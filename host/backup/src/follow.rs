@@ -400,7 +400,7 @@ impl Follower<'_> {
         });
         let mut leases = vec![];
         for image in lists.await? {
-            // A renewal hides the time of the grant, so the first listing knows it best.
+            // A renewal hides the time of the grant, so keep that of the first listing.
             let known = self.empty_leases.as_ref().and_then(|known| known.get(&image.lease));
             leases.push((known.copied().unwrap_or(granted_by(&image)), image));
         }

@@ -290,7 +290,7 @@ impl Reader {
         let shared = self.leases.keys().filter(|(_, lease)| lease.shard().is_some());
         let mut shards: HashMap<_, _> = shared.map(|(shard, lease)| (*lease, *shard)).collect();
 
-        // After a restart, a continuous backup does not know the times that it had saved before.
+        // After a restart, a continuous backup does not read the times that it had saved before.
         let mut newest = vec![];
         for segment in self.restore_point.segments.iter().rev() {
             newest.clear();
