@@ -225,4 +225,17 @@ export class Leases {
     const { signal } = checkOptions('revoke', options, ['signal'], extra);
     return run(signal, (abort) => this.#inner.revokeLease(lease, abort));
   }
+
+  /**
+   * Returns the milliseconds until a key expires, or `undefined` if it is absent or permanent.
+   *
+   * @param {Data} key
+   * @param {Abortable} [options]
+   * @param {[]} extra
+   * @returns {Promise<number | undefined>}
+   */
+  async timeLeft(key, options = {}, ...extra) {
+    const { signal } = checkOptions('timeLeft', options, ['signal'], extra);
+    return (await run(signal, (abort) => this.#inner.timeLeft(bytes(key), abort))) ?? undefined;
+  }
 }

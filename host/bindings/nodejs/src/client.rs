@@ -330,6 +330,20 @@ impl Client {
         run(env, abort, async move { Ok(client.leases().revoke(lease(&name)?).await? as i64) })
     }
 
+    #[napi]
+    pub fn time_left<'env>(
+        &self,
+        env: &'env Env,
+        key: Buffer,
+        abort: Option<&Abort>,
+    ) -> Reply<'env, Option<i64>> {
+        let client = self.0.client();
+        let key = key.to_vec();
+        run(env, abort, async move {
+            Ok(client.leases().of_key(key).await?.map(|info| info.left_ms as i64))
+        })
+    }
+
     /// Gets the functions of a component.
     #[napi]
     pub fn describe<'env>(

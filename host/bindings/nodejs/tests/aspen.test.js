@@ -66,7 +66,10 @@ test('revoking a lease deletes its keys', async () => {
   await client.put('lease/a', '1', { lease });
   assert.equal((await client.get('lease/a'))?.lease, lease);
   await client.leases.keepAlive(lease);
+  const left = (await client.leases.timeLeft('lease/a')) ?? 0;
+  assert.ok(left > 60 && left <= 60_000, `${left} ms`);
   assert.equal(await client.leases.revoke(lease), 1);
+  assert.equal(await client.leases.timeLeft('lease/a'), undefined);
   assert.equal(await client.get('lease/a'), undefined);
 });
 
@@ -135,6 +138,7 @@ test('every method rejects an unknown option and an extra argument', async () =>
     [{}, (...options) => any.leases.grant(key, 1000, ...options)],
     [{}, (...options) => any.leases.keepAlive('0:1', ...options)],
     [{}, (...options) => any.leases.revoke('0:1', ...options)],
+    [{}, (...options) => any.leases.timeLeft(key, ...options)],
     [{}, (...options) => Reflect.apply(aspen.connect, null, ['aspen1', ...options])],
     [{}, (...options) => Reflect.apply(aspen.open, null, ['', ...options])],
     [{ key }, (...options) => any.call('echo', 'raw', [Buffer.of()], ...options)],

@@ -139,6 +139,15 @@ export class Leases {
      * @returns {Promise<number>}
      */
     revoke(lease: string, options?: Abortable): Promise<number>;
+    /**
+     * Returns the milliseconds until a key expires, or `undefined` if it is absent or permanent.
+     *
+     * @param {Data} key
+     * @param {Abortable} [options]
+     * @param {[]} extra
+     * @returns {Promise<number | undefined>}
+     */
+    timeLeft(key: Data, options?: Abortable): Promise<number | undefined>;
     #private;
 }
 import type { Abortable } from './types.js';

@@ -221,6 +221,13 @@ impl Client {
         run(event_loop, async move { Ok(plain(client.leases().revoke(lease(&id)?).await?)) })
     }
 
+    fn time_left(&self, key: Data, event_loop: Loop<'_, '_>) -> Reply {
+        let client = self.0.get()?.client();
+        run(event_loop, async move {
+            Ok(plain(client.leases().of_key(key.0).await?.map(|info| info.left_ms)))
+        })
+    }
+
     fn upload(
         &self,
         alias: String,

@@ -70,8 +70,10 @@ class Keys(unittest.TestCase):
         assert record is not None
         self.assertEqual(record.lease, lease)
         self.client.leases.keep_alive(lease)
+        self.assertTrue(0 < (self.client.leases.time_left("lease/a") or 0) <= 60)
         self.assertEqual(self.client.leases.revoke(lease), 1)
         self.assertIsNone(self.client.get("lease/a"))
+        self.assertIsNone(self.client.leases.time_left("lease/a"))
 
     def test_invalid_arguments_are_rejected_locally(self) -> None:
         client = self.client

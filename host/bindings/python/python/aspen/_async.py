@@ -382,6 +382,11 @@ class AsyncLeases:
         """Revokes a lease and deletes its keys. Returns the number of keys deleted."""
         return cast(int, await self._inner.revoke_lease(lease, self._loop))
 
+    async def time_left(self, key: Data) -> float | None:
+        """Returns the seconds until a key expires, or ``None`` if it is absent or permanent."""
+        left_ms = cast("int | None", await self._inner.time_left(key, self._loop))
+        return None if left_ms is None else left_ms / 1000
+
 
 class _Finished:
     """Replaces the native transaction once its callback has returned."""
