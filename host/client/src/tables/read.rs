@@ -359,7 +359,9 @@ impl Tables<'_> {
         from: WatchFrom,
     ) -> Result<RowWatch, Error> {
         if selection.is_merged() {
-            return Err(Error::invalid("a watch takes one value for each field"));
+            return Err(Error::invalid(
+                "a watch takes one value for each field; open several watches",
+            ));
         }
         let table = self.describe(table).await?;
         let is_all = selection.equal.is_empty();
