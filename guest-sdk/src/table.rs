@@ -53,6 +53,7 @@
 //! | `#[column(default = [Rights::READ])]` | the same for WIT flags |
 //! | `#[column(precision = 12, scale = 2)]` | on a `Decimal`: its digits (at most 28) and places |
 //! | `#[column(renamed_from = "old")]` | on a field: its name in earlier releases |
+//! | `#[column(sql_type = "time")]` | on a string or a timestamp: the type that SQL queries see |
 //! | `#[column(name = "PG-13")]` | on a variant: its name in rows and for clients |
 //!
 //! The precision of a decimal that has only a scale is 18. If a variant's name is not a WIT name,

@@ -184,9 +184,16 @@ pub(crate) fn read_options(field: &syn::Field) -> Result<(Option<Digits>, String
                     let name: LitStr = option.value()?.parse()?;
                     entries += &format!(",\"renamed_from\":[{}]", quoted(&name.value()));
                 }
+                "sql_type" => {
+                    let name: LitStr = option.value()?.parse()?;
+                    entries += &format!(",\"sql_type\":{}", quoted(&name.value()));
+                }
                 "precision" => precision = Some(number()?),
                 "scale" => scale = Some(number()?),
-                _ => return Err(option.error("expected default, renamed_from, precision or scale")),
+                _ => {
+                    let message = "expected default, renamed_from, sql_type, precision or scale";
+                    return Err(option.error(message));
+                }
             }
             Ok(())
         })?;
@@ -242,7 +249,8 @@ fn payload(fields: &Fields) -> Result<Payload> {
         let name = field.ident.as_ref().map(|it| it.unraw().to_string().to_snake_case());
         let (mut ty, entries) = options(field)?;
         if !entries.is_empty() {
-            let message = "only the fields of a table can have `default` or `renamed_from`";
+            let message =
+                "only the fields of a table can have `default`, `renamed_from` or `sql_type`";
             return Err(Error::new_spanned(field, message));
         }
         if let Some(name) = &name {

@@ -122,12 +122,14 @@ class Table(Generic[Row]):
         version: int = 1,
         migrate: Callable[[Any], Row] | None = None,
         renamed_from: Mapping[str, str] | None = None,
+        sql_types: Mapping[str, str] | None = None,
     ) -> None:
         """Declares a table whose primary key is the field `tag`, followed by the fields in `key`.
 
         `name` defaults to the name of the dataclass in snake case. `migrate` converts a row of the
         previous version; its parameter must be annotated with that version's dataclass.
         `renamed_from` maps the names of fields to their names in earlier releases.
+        `sql_types` maps the names of strings and timestamps to the types that SQL queries see.
         With `replicated`, every shard has a copy, which calls with any tag can read.
         """
         self.name = snake_case(row.__name__) if name is None else name
@@ -148,6 +150,9 @@ class Table(Generic[Row]):
         for field, former in (renamed_from or {}).items():
             at = self._row.names.index(self._row.stored_name(field))
             self._row.schema[at]["renamed_from"] = [former]
+        for field, sql_type in (sql_types or {}).items():
+            at = self._row.names.index(self._row.stored_name(field))
+            self._row.schema[at]["sql_type"] = sql_type
         if migrate is not None:
             hints = [hint for it, hint in get_type_hints(migrate).items() if it != "return"]
             if not hints:

@@ -36,6 +36,11 @@ pub enum Change {
         from: Field,
         to: Type,
     },
+    /// SQL queries see a field as another type.
+    SetSqlType {
+        field: String,
+        to: String,
+    },
     /// The component does not declare a field. Its updates preserve the values.
     KeepField(Field),
     /// The component declares the type that a field had before it was widened.
@@ -212,6 +217,9 @@ impl Descriptor {
                 changes.push(Change::AlterField { from: old.clone(), to: new.ty.clone() });
             } else if old.ty != new.ty {
                 changes.push(Change::KeepType(old.clone()));
+            }
+            if let Some(to) = new.sql_type.clone().filter(|_| new.sql_type != old.sql_type) {
+                changes.push(Change::SetSqlType { field: new.name.clone(), to });
             }
             changes.extend(unread.contains(&old).then(|| Change::ResetField(old.clone())));
         }
@@ -438,6 +446,10 @@ fn merge(field: &mut Field, declared: &Field) {
         field.widened_from.push(checksum_of(&field.ty));
         field.ty = declared.ty.clone();
     }
+    // An omitted SQL type is kept, because several components may declare the table.
+    if declared.sql_type.is_some() {
+        field.sql_type.clone_from(&declared.sql_type);
+    }
 }
 
 impl Display for Change {
@@ -447,6 +459,7 @@ impl Display for Change {
             Self::AddField(field) => write!(f, "add field {field}"),
             Self::RenameField { from, to } => write!(f, "rename field {from} to {to}"),
             Self::AlterField { from, to } => write!(f, "change field {from} to {to}"),
+            Self::SetSqlType { field, to } => write!(f, "set the SQL type of {field} to {to}"),
             Self::KeepField(field) => write!(f, "keep field {field}, which is not declared"),
             Self::KeepType(field) => write!(
                 f,
@@ -503,6 +516,43 @@ mod tests {
         let error = plan(Some(table), declared).unwrap_err();
         assert_eq!(error.kind(), TableErrorKind::Schema);
         assert!(error.to_string().contains(reason), "{error}");
+    }
+
+    fn with_sql_type(ty: serde_json::Value, name: Option<&str>) -> Result<Schema, TableError> {
+        let schema = json!({
+            "name": "shift", "version": 1, "key": ["id"],
+            "fields": [{"name": "id", "type": "u32"}, {"name": "at", "type": ty, "sql_type": name}],
+        });
+        Schema::parse(schema.to_string().as_bytes())
+    }
+
+    #[test]
+    fn sql_type_changes_when_it_is_declared_and_stays_when_it_is_omitted() {
+        let declared = |name| with_sql_type(json!("string"), name).unwrap();
+        let table = register(&Descriptor::new(&declared(None), 1), &declared(Some("time")));
+        assert_eq!(table.fields[1].to_string(), "at: string (SQL time)");
+        for unchanged in [None, Some("time")] {
+            assert!(plan(Some(&table), &declared(unchanged)).unwrap().target.is_none());
+        }
+
+        let Plan { changes, target } = plan(Some(&table), &declared(Some("text"))).unwrap();
+        assert_eq!(changes[0].to_string(), "set the SQL type of at to text");
+        assert_eq!(target.unwrap().fields[1].sql_type.as_deref(), Some("text"));
+    }
+
+    #[test]
+    fn sql_type_must_suit_the_field() {
+        assert!(with_sql_type(json!({"option": {"list": "timestamp"}}), Some("timestamp")).is_ok());
+        for (ty, name, reason) in [
+            (json!("string"), "TIME", "in lower case"),
+            (json!("string"), "", "in lower case"),
+            (json!("timestamp"), "time", "`timestamp` or `timestamptz`"),
+            (json!("u32"), "time", "only strings and timestamps"),
+            (json!({"list": "string"}), "time", "only strings and timestamps"),
+        ] {
+            let error = with_sql_type(ty, Some(name)).unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+        }
     }
 
     fn migration(from: &Schema, to: Schema) -> Schema {

@@ -82,6 +82,11 @@ pub struct Field {
     /// The field's former names. Rows and components that use one of them refer to this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub renamed_from: Vec<String>,
+    /// The type that SQL queries see, if it is not the one that follows from `ty`. A string may
+    /// hold the text of any type, such as `time` or `inet`. A timestamp may be a `timestamp`
+    /// instead of a `timestamptz`. It has no effect on functions, keys or indexes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sql_type: Option<String>,
     /// The checksums of the types that the field has had. Assigned by the registration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub widened_from: Vec<u32>,
@@ -180,7 +185,14 @@ impl Schema {
 impl Field {
     /// Declares a field without a default.
     pub fn new(name: &str, ty: Type) -> Field {
-        Field { name: name.into(), ty, default: None, renamed_from: vec![], widened_from: vec![] }
+        Field {
+            name: name.into(),
+            ty,
+            default: None,
+            renamed_from: vec![],
+            sql_type: None,
+            widened_from: vec![],
+        }
     }
 
     /// Returns the current name, followed by the former ones.
@@ -207,6 +219,9 @@ impl Field {
 
     fn validate(&self) -> Result<(), TableError> {
         self.ty.validate(TYPE_DEPTH_MAX)?;
+        if let Some(name) = &self.sql_type {
+            check_sql_type(&self.ty, name)?;
+        }
         let Some(default) = &self.default else { return Ok(()) };
         let text = default.to_string();
         let is_flags = matches!(self.ty.required(), Type::Flags(_));
@@ -217,6 +232,28 @@ impl Field {
         );
         self.ty.parse_json(default).map(drop).map_err(|error| error.within("default"))
     }
+}
+
+/// Returns true if the name of an SQL type may contain this character.
+pub fn is_sql_type_character(letter: char) -> bool {
+    matches!(letter, 'a'..='z' | '0'..='9' | '_' | ' ' | '[' | ']')
+}
+
+fn check_sql_type(ty: &Type, name: &str) -> Result<(), TableError> {
+    require!(
+        (1..=IDENTIFIER_BYTES_MAX).contains(&name.len()) && name.chars().all(is_sql_type_character),
+        "an SQL type is a name in lower case, such as `time`, of at most {IDENTIFIER_BYTES_MAX} \
+         bytes"
+    );
+    if *ty.element().required() == Type::Timestamp {
+        require!(
+            matches!(name, "timestamp" | "timestamptz"),
+            "the SQL type of a timestamp is `timestamp` or `timestamptz`"
+        );
+    } else {
+        require!(*ty.required() == Type::String, "only strings and timestamps have an SQL type");
+    }
+    Ok(())
 }
 
 impl Index {
@@ -371,6 +408,9 @@ fn check_scale(name: &str, ty: &Type) -> Result<(), TableError> {
 impl Display for Field {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.name, self.ty)?;
+        if let Some(name) = &self.sql_type {
+            write!(f, " (SQL {name})")?;
+        }
         self.default.as_ref().map_or(Ok(()), |default| write!(f, " = {default}"))
     }
 }

@@ -98,12 +98,13 @@ export class RowCodec {
   }
 
   /** Returns the fields as a schema lists them. */
-  schema(renamed?: Map<string, unknown>): object[] {
+  schema(renamed?: Map<string, unknown>, sqlTypes?: Map<string, unknown>): object[] {
     return this.type.members.map(({ key, stored, type }, at) => ({
       name: stored,
       type: schemaOf(type!),
       default: defaultOf(type!, this.#defaults[at]),
       renamed_from: renamed?.has(key) ? [snakeCase(renamed.get(key))] : undefined,
+      sql_type: sqlTypes?.get(key),
     }));
   }
 

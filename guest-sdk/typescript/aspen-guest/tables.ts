@@ -77,7 +77,8 @@ export function table<
   const { fields, tag, key = [], indexes = {}, version = 1, previous, migrate } = declaration;
   if (!previous !== !migrate) throw new TypeError(`table ${name} needs both previous and migrate`);
   const renamed = new Map(Object.entries(declaration.renamedFrom ?? {}));
-  for (const field of renamed.keys())
+  const sqlTypes = new Map(Object.entries(declaration.sqlTypes ?? {}));
+  for (const field of [...renamed.keys(), ...sqlTypes.keys()])
     if (!Object.hasOwn(fields, field)) throw new TypeError(`table ${name} has no field ${field}`);
   const source = new Source(name, fields, renamed, previous, migrate);
   const result: any = new Table(source);
@@ -100,7 +101,7 @@ export function table<
   schemas.push({
     name,
     version,
-    fields: source.codec.schema(renamed),
+    fields: source.codec.schema(renamed, sqlTypes),
     key: [tag, ...key].map(snakeCase),
     replicated: declaration.replicated,
     indexes: indexSchemas,
@@ -123,6 +124,8 @@ export interface Declaration<F extends Fields, Tag, Key, Indexes, Old extends Fi
   indexes?: Indexes;
   /** For each renamed field, its name in earlier releases. */
   renamedFrom?: NoInfer<{ [Name in keyof F]?: string }>;
+  /** For strings and timestamps, the type that SQL queries see, such as `'time'`. */
+  sqlTypes?: NoInfer<{ [Name in keyof F]?: string }>;
   /** The version of the row type, by default 1. Only a migration increments it. */
   version?: number;
   /** The fields of the preceding version that `migrate` reads. */

@@ -9,13 +9,14 @@ use std::fmt::Write;
 use std::io::BufRead;
 
 use aspen_tables::limits::{
-    FIELDS_MAX, ROW_BYTES_MAX, ROW_KEY_BYTES_MAX, SCHEMA_BYTES_MAX, TABLES_MAX,
+    FIELDS_MAX, IDENTIFIER_BYTES_MAX, ROW_BYTES_MAX, ROW_KEY_BYTES_MAX, SCHEMA_BYTES_MAX,
+    TABLES_MAX,
 };
-use aspen_tables::schema::{self, Field, Schema};
+use aspen_tables::schema::{self, Field, Schema, is_sql_type_character};
 use aspen_tables::types::{Cases, Type};
 
 use crate::cell::CellParser;
-use crate::dump::{Block, Catalog, Column, Dump, Index, IndexKind, Name};
+use crate::dump::{Block, Catalog, Column, Dump, Index, IndexKind, MIXED_TYPES, Name};
 use crate::names::{generated_key, identifier, unused};
 use crate::reader::for_each_row;
 
@@ -174,8 +175,8 @@ const REPORT_OMITTED: &str = "
 ## Not carried over
 
 Write the rules that you need as code in your functions. Strings have no length limit and sort by
-their bytes. So does a column that has become a string: a query must write a constant exactly as the
-dump does, such as `'09:00:00'` for a `time`. A `timestamp without time zone` is taken as UTC.
+their bytes. A column that has become a string is text to functions, keys and indexes, but SQL
+queries still see its original type. A `timestamp without time zone` is taken as UTC.
 
 The manual's page \"Importing a PostgreSQL database\" shows how to continue a sequence, and how to
 replace a unique constraint that is partial or has an expression.
@@ -261,6 +262,27 @@ fn holds(ty: &Type, text: &str) -> bool {
     CellParser::for_dump().parse(ty, text).and_then(|mut value| ty.conform(&mut value)).is_ok()
 }
 
+/// Returns the type that SQL queries need to treat a column as PostgreSQL does, unless it follows
+/// from the field's type.
+fn sql_type(column: &Column, values: &Values) -> Option<String> {
+    let name = column.type_name.replace(" without time zone", "");
+    if *values.ty.element().required() == Type::Timestamp {
+        return (name != column.type_name).then(|| "timestamp".into());
+    }
+    if values.ty != Type::String || column.ty == Some(Type::String) {
+        return None;
+    }
+    if name == MIXED_TYPES {
+        return Some("unknown".into());
+    }
+    // Fields such as `day to second` restrict the values, but do not change their text.
+    if name.starts_with("interval ") && !name.ends_with(']') {
+        return Some("interval".into());
+    }
+    let allowed = |letter| if is_sql_type_character(letter) { letter } else { '_' };
+    Some(name.to_ascii_lowercase().chars().map(allowed).take(IDENTIFIER_BYTES_MAX).collect())
+}
+
 impl<'a> Draft<'a> {
     /// Declares the fields of a family.
     fn new(
@@ -313,7 +335,8 @@ impl<'a> Draft<'a> {
             if !column.is_required || values.has_null {
                 ty = Type::Option(Box::new(ty));
             }
-            draft.schema.fields.push(Field::new(&field, ty));
+            let sql_type = sql_type(&column, &values);
+            draft.schema.fields.push(Field { sql_type, ..Field::new(&field, ty) });
             draft.columns.insert(column.name, (field, values));
         }
         draft

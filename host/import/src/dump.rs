@@ -13,7 +13,7 @@ mod ddl;
 
 use std::io::{self, BufRead, Read};
 
-pub use self::catalog::{Catalog, Column, Index, IndexKind, Name};
+pub use self::catalog::{Catalog, Column, Index, IndexKind, MIXED_TYPES, Name};
 use self::ddl::Definitions;
 use self::lexer::{Lexer, Token, Tokens};
 

@@ -46,6 +46,9 @@ pub struct Table {
     pub references: Vec<String>,
 }
 
+/// The type name of a column on whose type the tables of a family disagree.
+pub const MIXED_TYPES: &str = "a different type in each inheriting table";
+
 #[derive(Clone)]
 pub struct Column {
     pub name: String,
@@ -201,9 +204,9 @@ impl Catalog {
                     continue;
                 };
                 column.is_generated &= own.is_generated;
-                if column.ty != own.ty {
+                if column.ty != own.ty || (own.ty.is_none() && column.type_name != own.type_name) {
                     column.ty = None;
-                    column.type_name = "a different type in each inheriting table".into();
+                    column.type_name = MIXED_TYPES.into();
                 }
             }
         }

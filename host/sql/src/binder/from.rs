@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use aspen_tables::schema::Field;
 use datafusion::common::TableReference;
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{
@@ -182,6 +183,7 @@ impl Binder<'_> {
         let source = provider_as_source(Arc::new(Provider(table.clone())));
         let mut relation = self.scan(table.name(), source, &table.columns)?;
         if let Some(descriptor) = &table.descriptor {
+            relation = self.with_declared_types(relation, &descriptor.fields)?;
             let positions = descriptor.key.iter().filter_map(|field| table.position(field));
             let key: Arc<[_]> =
                 positions.map(|at| relation.columns[at].value.expr.clone()).collect();
@@ -190,6 +192,21 @@ impl Binder<'_> {
             }
         }
         Ok(relation)
+    }
+
+    /// Casts the fields that declare an SQL type. The scan returns them as they are stored, so it
+    /// never takes the order of an index on the text of a time for the order of the times.
+    fn with_declared_types(&self, mut relation: Relation, fields: &[Field]) -> Result<Relation> {
+        if fields.iter().all(|field| field.sql_type.is_none()) {
+            return Ok(relation);
+        }
+        for (column, field) in relation.columns.iter_mut().zip(fields) {
+            if let Some(name) = &field.sql_type {
+                let declared = column.value.ty.declared(name);
+                column.value = column.value.clone().cast(&declared)?;
+            }
+        }
+        Relation::project(relation.plan, relation.columns, &self.names)
     }
 
     fn table_function(

@@ -141,7 +141,8 @@ impl Binder<'_> {
                     column.name, later.value.ty
                 )));
             }
-            if is_distinct && matches!(ty.element(), Type::Interval | Type::Json) {
+            if is_distinct && matches!(ty.element(), Type::Interval | Type::Json | Type::Opaque(_))
+            {
                 return Err(unsupported(format!("a recursive UNION of type {ty}")));
             }
             later.value = later.value.clone().cast(ty)?;

@@ -66,7 +66,9 @@ pub fn bind(call: &Call<'_>, rows: &mut dyn Rows) -> Result<Typed> {
             };
             binary("/", sum(&value, rows)?, count(&value, rows)?)
         }
-        ("min" | "max", [value]) if !matches!(value.ty, Type::Json | Type::Array(_)) => {
+        ("min" | "max", [value])
+            if !matches!(value.ty, Type::Json | Type::Opaque(_) | Type::Array(_)) =>
+        {
             extreme(if call.name == "min" { min_udaf() } else { max_udaf() }, value, rows)
         }
         ("bool_and" | "every", _) => extreme(min_udaf(), &call.coerced(&[Boolean])?[0], rows),

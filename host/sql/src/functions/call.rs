@@ -59,6 +59,11 @@ impl Call<'_> {
             }
             _ => format!("function {name}({})", types.join(", ")),
         };
+        if self.arguments.iter().any(|it| matches!(it.ty, Type::Opaque(_))) {
+            return invalid(format!(
+                "there is no {signature}; cast the value first, as in x::text"
+            ));
+        }
         invalid(format!(
             "there is no {signature}; see the names and types in docs/reference/sql-functions.md"
         ))

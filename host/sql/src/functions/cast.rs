@@ -18,7 +18,8 @@ impl Typed {
         match (&from, to) {
             _ if from == *to => return Ok(self),
             // These have the same representation.
-            (Type::Unknown | Type::Json, Type::Text)
+            (Type::Unknown | Type::Json | Type::Opaque(_), Type::Text)
+            | (Type::Text, Type::Opaque(_))
             | (Type::Integer, Type::BigInt)
             | (Type::Real, Type::Double)
             | (Type::Date | Type::Timestamp | Type::TimestampTz, Type::Timestamp)
@@ -110,7 +111,7 @@ pub fn check_printable(ty: &Type) -> Result<()> {
 
 fn is_castable(from: &Type, to: &Type) -> bool {
     match (from, to) {
-        (Type::Unknown | Type::Text, _) => true,
+        (Type::Unknown | Type::Text | Type::Opaque(_), _) => true,
         (Type::Array(from), Type::Array(to)) if **to == Type::Text => check_printable(from).is_ok(),
         (Type::Array(from), Type::Array(to)) => is_castable(from, to),
         (Type::Boolean, Type::Integer) | (Type::Integer | Type::BigInt, Type::Boolean) => true,

@@ -60,7 +60,9 @@ impl Datum {
             Type::Real | Type::Double => {
                 Self::Float(array.as_primitive::<Float64Type>().value(row))
             }
-            Type::Unknown | Type::Text | Type::Json => array.as_string::<i32>().value(row).into(),
+            Type::Unknown | Type::Text | Type::Json | Type::Opaque(_) => {
+                array.as_string::<i32>().value(row).into()
+            }
             Type::Bytea | Type::Uuid => Self::Bytes(array.as_binary::<i32>().value(row).into()),
             Type::Array(element) => {
                 let items = array.as_list::<i32>().value(row);
@@ -179,7 +181,7 @@ impl Builder {
                 Values::Decimals(Decimal256Builder::with_capacity(rows).with_data_type(ty.arrow()))
             }
             Type::Real | Type::Double => Values::Floats(Float64Builder::with_capacity(rows)),
-            Type::Unknown | Type::Text | Type::Json => {
+            Type::Unknown | Type::Text | Type::Json | Type::Opaque(_) => {
                 Values::Texts(StringBuilder::with_capacity(rows, rows))
             }
             Type::Bytea | Type::Uuid => Values::Bytes(BinaryBuilder::with_capacity(rows, rows)),

@@ -58,7 +58,7 @@ const UNITS: [(&str, [i64; 3]); 11] = [
 pub fn parse(original: &str, ty: &Type) -> Result<Datum> {
     let text = original.trim_ascii();
     let parsed: Option<Datum> = match ty {
-        Type::Unknown | Type::Text => Some(original.into()),
+        Type::Unknown | Type::Text | Type::Opaque(_) => Some(original.into()),
         Type::Boolean => match &*text.to_ascii_lowercase() {
             "t" | "true" | "y" | "yes" | "on" | "1" => Some(true.into()),
             "f" | "false" | "n" | "no" | "off" | "0" => Some(false.into()),

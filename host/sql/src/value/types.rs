@@ -32,6 +32,9 @@ pub enum Type {
     Interval,
     Uuid,
     Json,
+    /// The text of a value whose type has this name and is not implemented, such as `inet`. It can
+    /// be printed and cast. It cannot be compared, because its order may not be that of its text.
+    Opaque(Arc<str>),
     Enum(Arc<Cases>),
     Array(Box<Type>),
 }
@@ -68,6 +71,19 @@ impl Type {
         }
     }
 
+    /// Returns the type that a field of this type has if it declares the SQL type `name`.
+    pub fn declared(&self, name: &str) -> Type {
+        match (self, name) {
+            (Self::Text, "text") | (Self::TimestampTz, "timestamptz") => self.clone(),
+            (Self::Text, "time") => Self::Time,
+            (Self::Text, "interval") => Self::Interval,
+            (Self::Text, "json" | "jsonb") => Self::Json,
+            (Self::TimestampTz, _) => Self::Timestamp,
+            (Self::Array(element), _) => element.declared(name).array(),
+            _ => Self::Opaque(name.into()),
+        }
+    }
+
     /// Returns the representation; see `datum.rs`.
     pub fn arrow(&self) -> DataType {
         match self {
@@ -77,7 +93,7 @@ impl Type {
             Self::Numeric(scale) => DataType::Decimal256(DECIMAL256_MAX_PRECISION, *scale as i8),
             Self::Interval => DataType::Decimal256(DECIMAL256_MAX_PRECISION, 0),
             Self::Real | Self::Double => DataType::Float64,
-            Self::Unknown | Self::Text | Self::Json => DataType::Utf8,
+            Self::Unknown | Self::Text | Self::Json | Self::Opaque(_) => DataType::Utf8,
             Self::Bytea | Self::Uuid => DataType::Binary,
             Self::Array(element) => DataType::new_list(element.arrow(), true),
         }
@@ -174,6 +190,7 @@ impl Display for Type {
             Self::Interval => "interval",
             Self::Uuid => "uuid",
             Self::Json => "json",
+            Self::Opaque(name) => name,
             Self::Enum(_) => "enum",
             Self::Array(element) => return write!(f, "{element}[]"),
         })

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::process::project::repository;
 use crate::process::server::{ASPEN, guests, path, reported, require};
-use crate::process::sql::create;
+use crate::process::sql::{create, fails, rows};
 use crate::process::tables::write;
 use crate::process::testing::aspen_test;
 use crate::process::txn::Node;
@@ -117,7 +117,7 @@ fn move_database(language: Language, port: &str, dump_options: &str) {
         path(&node.dir),
     ]);
     let (code, output, errors) = node.run(&["data", "import", &dump]);
-    assert!(code == 0 && output.ends_with("10 rows written, 0 rejected"), "{output}{errors}");
+    assert!(code == 0 && output.ends_with("13 rows written, 0 rejected"), "{output}{errors}");
     node.fails(&format!("data import {dump}"), 2, "--upsert");
     assert_eq!(node.run(&["data", "import", &dump, "--upsert"]).0, 0);
 
@@ -149,6 +149,40 @@ fn move_database(language: Language, port: &str, dump_options: &str) {
     assert_eq!(node.does("query shop count-rows 00000000-0000-0000-0000-000000000001"), "0");
     let film = node.does("query shop get-film 1");
     assert!(film.contains("PG-13"), "{film}");
+    assert_original_types(&node);
+}
+
+/// Asserts that a query either has PostgreSQL's answer or is refused, whatever its columns became.
+fn assert_original_types(node: &Node) {
+    for (sql, expected) in [
+        ("select id from shift where starts > '9:00'", "2"),
+        ("select id from shift where starts = '9:00'", "1"),
+        ("select id from shift where lasts = '2 days' order by id", "2 3"),
+        ("select id from shift where lasts > '3 days'", "1"),
+        ("select id from shift order by lasts desc limit 1", "1"),
+        ("select count(distinct lasts), max(starts + lasts) from shift", "2,14:30:00"),
+        ("select lasts from shift where id = 3 group by id", "48:00:00"),
+        ("select notes->'a'->>0 from shift where id = 1", "1"),
+        ("select id from shift where terminal::text like '10.0.0.9%'", "1"),
+        ("select terminal, planned from shift where id = 1", "10.0.0.9,2030-01-31 08:00:00"),
+        ("select revised[1] from shift where id = 1", "2030-01-01 00:00:00"),
+        ("select id from shift where planned = '2030-01-31 08:00+05'", "1"),
+        (
+            "select planned at time zone 'Europe/Paris' from shift where id = 2",
+            "2030-07-31 06:00:00+00",
+        ),
+        ("select min(founded::date) from city where name = 'Albany'", "1686-07-22"),
+    ] {
+        assert_eq!(rows(node, sql), expected, "{sql}");
+    }
+    for (sql, words) in [
+        ("select id from shift where notes = '{\"a\":[1]}'", "json cannot be compared"),
+        ("select id from shift order by terminal", "type inet cannot be compared"),
+        ("select max(terminal) from shift", "cast the value first"),
+        ("select name from city where founded < '1700-1-1'", "type date cannot be compared"),
+    ] {
+        fails(node, sql, 2, words);
+    }
 }
 
 #[test]

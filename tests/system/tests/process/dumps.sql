@@ -60,6 +60,22 @@ INSERT INTO capital VALUES ('Albany', '1686-07-22', 'NY');
 CREATE TABLE vec (name text PRIMARY KEY, mro integer);
 INSERT INTO vec VALUES ('{a}', 1);
 
+-- Types that Aspen lacks, with values whose text sorts in another order.
+CREATE TABLE shift (
+    id integer PRIMARY KEY,
+    starts time(3),
+    lasts interval day to second,
+    notes jsonb,
+    terminal inet,
+    planned timestamp,
+    revised timestamp[]
+);
+CREATE INDEX ON shift (lasts);
+INSERT INTO shift VALUES
+    (1, '9:00', '10 days', '{"a":[1]}', '10.0.0.9', '2030-01-31 08:00', '{"2030-01-01"}'),
+    (2, '14:30', '2 days', '"b"', '10.0.0.10', '2030-07-31 08:00', '{}'),
+    (3, NULL, '48 hours', NULL, NULL, NULL, NULL);
+
 CREATE SCHEMA archive;
 CREATE TABLE archive.film (id uuid PRIMARY KEY);
 

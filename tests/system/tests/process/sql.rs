@@ -46,12 +46,12 @@ pub fn load(node: &Node, table: &str, csv: impl AsRef<[u8]>) {
 }
 
 /// Returns the rows as CSV, separated by spaces. There must be no warning.
-fn rows(node: &Node, sql: &str) -> String {
+pub fn rows(node: &Node, sql: &str) -> String {
     Vec::from_iter(node.ok(&["sql", "--csv", sql]).lines().skip(1)).join(" ")
 }
 
 #[track_caller]
-fn fails(node: &Node, sql: &str, code: i32, words: &str) {
+pub fn fails(node: &Node, sql: &str, code: i32, words: &str) {
     let reported = node.run(&["sql", "--csv", sql]);
     assert!(reported.0 == code && reported.2.contains(words), "{sql}: {reported:?}");
 }

@@ -125,6 +125,17 @@ fn declarations(scope: &mut Scope, variable: &str, row: &str, schema: &Schema) -
         [one] => arguments.push(format!("key={one}")),
         many => arguments.push(format!("key=({})", many.join(", "))),
     }
+    let mut sql_types = vec![];
+    for field in &schema.fields {
+        if let Some(sql_type) = &field.sql_type {
+            sql_types.push(format!("\"{}\": \"{sql_type}\"", attribute(&field.name)));
+        }
+    }
+    if !sql_types.is_empty() {
+        // The dictionary is an argument, so it is indented once more.
+        let lines = list("    sql_types={", &sql_types, "},", "        ");
+        arguments.push(lines.trim().trim_end_matches(',').replace("\n}", "\n    }"));
+    }
     let mut out = list(&format!("{variable} = Table("), &arguments, ")", "    ");
 
     for index in &schema.indexes {

@@ -111,6 +111,9 @@ fn table(model: &Model<'_>, row: &str, schema: &Schema) -> String {
         if let Type::Decimal(Some((precision, scale))) = innermost(&declared.ty) {
             out += &format!("        #[column(precision = {precision}, scale = {scale})]\n");
         }
+        if let Some(sql_type) = &declared.sql_type {
+            out += &format!("        #[column(sql_type = \"{sql_type}\")]\n");
+        }
         out += &format!(
             "        pub {}: {},\n",
             field(&declared.name),

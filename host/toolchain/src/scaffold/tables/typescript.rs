@@ -104,6 +104,15 @@ impl Writer<'_> {
         if schema.key.len() > 1 {
             out += &format!("  key: {},\n", properties(&schema.key[1..]));
         }
+        let mut sql_types = String::new();
+        for field in &schema.fields {
+            if let Some(sql_type) = &field.sql_type {
+                sql_types += &format!("    {}: '{sql_type}',\n", property(&field.name));
+            }
+        }
+        if !sql_types.is_empty() {
+            out += &format!("  sqlTypes: {{\n{sql_types}  }},\n");
+        }
         if !schema.indexes.is_empty() {
             let lines: String = schema.indexes.iter().map(index).collect();
             out += &format!("  indexes: {{\n{lines}  }},\n");
