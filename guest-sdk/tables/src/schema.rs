@@ -236,14 +236,14 @@ impl Field {
 
 /// Returns true if the name of an SQL type may contain this character.
 pub fn is_sql_type_character(letter: char) -> bool {
-    matches!(letter, 'a'..='z' | '0'..='9' | '_' | ' ' | '[' | ']')
+    matches!(letter, 'a'..='z' | '0'..='9' | '_' | ' ' | '.' | '[' | ']')
 }
 
 fn check_sql_type(ty: &Type, name: &str) -> Result<(), TableError> {
     require!(
         (1..=IDENTIFIER_BYTES_MAX).contains(&name.len()) && name.chars().all(is_sql_type_character),
-        "an SQL type is a name in lower case, such as `time`, of at most {IDENTIFIER_BYTES_MAX} \
-         bytes"
+        "an SQL type is a name in lower case, such as `time`, without a precision and of at most \
+         {IDENTIFIER_BYTES_MAX} bytes"
     );
     if *ty.element().required() == Type::Timestamp {
         require!(

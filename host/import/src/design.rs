@@ -175,8 +175,9 @@ const REPORT_OMITTED: &str = "
 ## Not carried over
 
 Write the rules that you need as code in your functions. Strings have no length limit and sort by
-their bytes. A column that has become a string is text to functions, keys and indexes, but SQL
-queries still see its original type. A `timestamp without time zone` is taken as UTC.
+their bytes. A column that has become a string is text to functions, keys and indexes. SQL queries
+see a `time`, an `interval` or JSON as such, and need a cast to compute with any other of these
+columns. A `timestamp without time zone` is taken as UTC.
 
 The manual's page \"Importing a PostgreSQL database\" shows how to continue a sequence, and how to
 replace a unique constraint that is partial or has an expression.
@@ -617,7 +618,7 @@ mod tests {
             ALTER TABLE ONLY sales.a ADD CONSTRAINT a_pkey PRIMARY KEY (code);";
         let report = report(format!("-- PostgreSQL database dump{statements}\n{FOOTER}")).unwrap();
         for text in [
-            "dump its schema too)\n\n- sales.a.is_on is a string instead of flag\n",
+            "dump its schema too)\n\n- sales.a.is_on is a string instead of public.flag\n",
             "### Types\n\n- sales.a.at is a string instead of time\n",
             "- a_pkey on sales.a: a tag cannot be empty or contain `}`, as code in line 4\n",
         ] {

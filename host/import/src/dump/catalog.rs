@@ -52,7 +52,7 @@ pub const MIXED_TYPES: &str = "a different type in each inheriting table";
 #[derive(Clone)]
 pub struct Column {
     pub name: String,
-    /// PostgreSQL's name of the type.
+    /// PostgreSQL's name of the type, with its schema unless it is built in.
     pub type_name: String,
     /// The corresponding type, if there is one.
     pub ty: Option<Type>,

@@ -298,15 +298,24 @@ impl Definitions {
             is_generated: false,
         };
         // A built-in type hides another with the same name, unless that is qualified.
-        if let Some(name) = first.filter(|_| is_qualified || column.ty.is_none()) {
+        let is_built_in =
+            column.ty.is_some() || words.first().is_some_and(|it| STORED_AS_TEXT.contains(it));
+        if let Some(name) = first.filter(|_| is_qualified || !is_built_in) {
             if let Some(cases) = self.catalog.enums.get(&name) {
                 column.ty = Some(Type::Enum(cases.clone()));
+                column.type_name = name.to_string();
             } else if let Some(domain) = self.catalog.domains.get(&name) {
                 column = domain.clone();
+            } else if self.catalog.composites.contains_key(&name) {
+                column.ty = None;
+                column.type_name = "record".into();
             } else {
                 column.ty = None;
                 // pg_dump qualifies the names of all other types.
                 column.is_undefined = is_qualified;
+                if is_qualified {
+                    column.type_name = name.to_string();
+                }
             }
         }
         if is_array {
@@ -466,6 +475,13 @@ fn plain_index(name: &str, kind: IndexKind, mut tokens: Tokens<'_>) -> Result<In
     }
     Ok(index)
 }
+
+/// The first words of the built-in types that have no counterpart (the PostgreSQL manual, table
+/// 8.1), except those with names that a user's type is unlikely to have.
+const STORED_AS_TEXT: [&str; 16] = [
+    "bit", "box", "cidr", "circle", "inet", "interval", "json", "jsonb", "line", "macaddr",
+    "money", "path", "point", "polygon", "time", "xml",
+];
 
 /// Returns the counterpart of a type, as `format_type` spells it.
 fn built_in(name: &str, modifiers: &[Option<&str>]) -> Option<Type> {

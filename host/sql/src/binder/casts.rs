@@ -2,14 +2,13 @@
 
 use sqlparser::ast::{self, DataType, Value};
 
-use super::names::type_name;
 use crate::error::{Result, invalid, out_of_range, unsupported};
 use crate::functions::call;
 use crate::functions::typed::{Typed, apply};
 use crate::value::datum::Datum;
 use crate::value::numeric::{Numeric, SCALE_MAX};
 use crate::value::parse::parse;
-use crate::value::types::{NUMERIC, Type};
+use crate::value::types::{NUMERIC, Type, type_name};
 
 pub fn literal(value: &Value) -> Result<Typed> {
     match value {
@@ -59,24 +58,7 @@ pub fn cast(value: Typed, written: &DataType) -> Result<Typed> {
         }
     }
     let name = type_name(&text);
-    let ty = match &*name {
-        "bool" => Type::Boolean,
-        "int2" | "int4" => Type::Integer,
-        "int8" => Type::BigInt,
-        "numeric" => NUMERIC,
-        "float4" => Type::Real,
-        "float8" => Type::Double,
-        "text" | "varchar" => Type::Text,
-        "bytea" => Type::Bytea,
-        "date" => Type::Date,
-        "time" => Type::Time,
-        "timestamp" => Type::Timestamp,
-        "timestamptz" => Type::TimestampTz,
-        "interval" => Type::Interval,
-        "uuid" => Type::Uuid,
-        "json" | "jsonb" => Type::Json,
-        _ => return Err(refused()),
-    };
+    let ty = Type::named(&name).ok_or_else(refused)?;
     match (&*name, &modifiers[..]) {
         (_, []) if text.ends_with(']') => value.cast(&ty.array()),
         // Without a declared scale, a number keeps its own.

@@ -112,8 +112,8 @@ impl Binder<'_> {
     fn predicate(&mut self, expr: &ast::Expr) -> Result<Expr> {
         use ast::Expr as Sql;
         Ok(match expr {
-            Sql::IsNull(inner) => self.expression(inner)?.expr.is_null(),
-            Sql::IsNotNull(inner) => self.expression(inner)?.expr.is_not_null(),
+            Sql::IsNull(inner) => tested_for_null(self.expression(inner)?)?.is_null(),
+            Sql::IsNotNull(inner) => tested_for_null(self.expression(inner)?)?.is_not_null(),
             Sql::IsTrue(inner) => self.condition(inner)?.is_true(),
             Sql::IsNotTrue(inner) => self.condition(inner)?.is_not_true(),
             Sql::IsFalse(inner) => self.condition(inner)?.is_false(),
@@ -368,4 +368,14 @@ fn any_of(mut tests: Vec<Expr>) -> Expr {
     }
     let second_half = tests.split_off(tests.len() / 2);
     any_of(tests).or(any_of(second_half))
+}
+
+/// Refuses a composite value, for which `IS NULL` would have to examine each field.
+fn tested_for_null(value: Typed) -> Result<Expr> {
+    match &value.ty {
+        Type::Opaque(name) if &**name == "record" => {
+            Err(value.ty.needs_cast("its fields cannot be tested for null"))
+        }
+        _ => Ok(value.expr),
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aspen_tables::schema::Field;
+use aspen_client::tables::Descriptor;
 use datafusion::common::TableReference;
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{
@@ -27,6 +27,7 @@ use crate::functions::compare::coalesce;
 use crate::functions::typed::{Typed, apply, apply_to_nulls};
 use crate::scan::exec::Provider;
 use crate::value::datum::Datum;
+use crate::value::parse::parse;
 use crate::value::types::Type;
 
 /// An item of `FROM`.
@@ -183,7 +184,7 @@ impl Binder<'_> {
         let source = provider_as_source(Arc::new(Provider(table.clone())));
         let mut relation = self.scan(table.name(), source, &table.columns)?;
         if let Some(descriptor) = &table.descriptor {
-            relation = self.with_declared_types(relation, &descriptor.fields)?;
+            relation = self.with_declared_types(relation, descriptor)?;
             let positions = descriptor.key.iter().filter_map(|field| table.position(field));
             let key: Arc<[_]> =
                 positions.map(|at| relation.columns[at].value.expr.clone()).collect();
@@ -196,15 +197,30 @@ impl Binder<'_> {
 
     /// Casts the fields that declare an SQL type. The scan returns them as they are stored, so it
     /// never takes the order of an index on the text of a time for the order of the times.
-    fn with_declared_types(&self, mut relation: Relation, fields: &[Field]) -> Result<Relation> {
-        if fields.iter().all(|field| field.sql_type.is_none()) {
+    fn with_declared_types(&self, mut relation: Relation, table: &Descriptor) -> Result<Relation> {
+        if table.fields.iter().all(|field| field.sql_type.is_none()) {
             return Ok(relation);
         }
-        for (column, field) in relation.columns.iter_mut().zip(fields) {
-            if let Some(name) = &field.sql_type {
-                let declared = column.value.ty.declared(name);
-                column.value = column.value.clone().cast(&declared)?;
+        for (column, field) in relation.columns.iter_mut().zip(&table.fields) {
+            let Some(name) = &field.sql_type else { continue };
+            let ty = column.value.ty.declared(name);
+            if !matches!(ty, Type::Time | Type::Interval | Type::Json) {
+                // The representation is the same.
+                column.value.ty = ty;
+                continue;
             }
+            let (table, field) = (table.name.clone(), field.name.clone());
+            let stored = vec![column.value.clone()];
+            column.value = apply(&ty.to_string(), stored, ty.clone(), move |values| {
+                parse(values[0].text(), &ty).map_err(|_| {
+                    let text = values[0].text();
+                    invalid(format!(
+                        "{table}.{field} holds \"{text:.80}\", which is not a valid {ty}; find the \
+                         row with `aspen table scan {table}` and correct it, or declare the SQL \
+                         type text"
+                    ))
+                })
+            })?;
         }
         Relation::project(relation.plan, relation.columns, &self.names)
     }

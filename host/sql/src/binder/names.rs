@@ -3,6 +3,7 @@
 use sqlparser::ast::{AccessExpr, Expr, Ident, ObjectName, SelectItem, SetExpr, TrimWhereField};
 
 use crate::error::{Result, unsupported};
+use crate::value::types::type_name;
 
 /// The schema of a table whose name has no prefix.
 pub const DEFAULT_SCHEMA: &str = "public";
@@ -132,25 +133,4 @@ pub fn trim_function(side: Option<&TrimWhereField>) -> &'static str {
         Some(TrimWhereField::Trailing) => "rtrim",
         _ => "btrim",
     }
-}
-
-/// Returns PostgreSQL's internal name of a type, without its modifiers.
-pub fn type_name(written: &str) -> String {
-    let written = written.to_ascii_lowercase();
-    let name = written.split(['(', '[']).next().unwrap_or_default();
-    let internal = match name.trim_start_matches("pg_catalog.") {
-        "smallint" => "int2",
-        "int" | "integer" => "int4",
-        "bigint" => "int8",
-        "real" => "float4",
-        "float" | "double precision" => "float8",
-        "dec" | "decimal" => "numeric",
-        "boolean" => "bool",
-        "character varying" => "varchar",
-        "timestamp without time zone" => "timestamp",
-        "timestamp with time zone" => "timestamptz",
-        "time without time zone" => "time",
-        other => other,
-    };
-    internal.into()
 }

@@ -76,6 +76,7 @@ impl Binder<'_> {
         if self.runs_per_row(&relation.plan, is_selection(&plan) && !call.contains_outer()) {
             return Ok(self.per_row(&relation)?.swap_remove(0));
         }
+        value.ty.check_element()?;
         let ty = value.ty.array();
         let empty = Typed::constant(Datum::Array(vec![]), ty.clone())?;
         coalesce(vec![self.aggregated(plan, call, ty)?, empty])

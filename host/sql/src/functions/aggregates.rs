@@ -131,6 +131,7 @@ fn count(value: &Typed, rows: &mut dyn Rows) -> Result<Typed> {
 }
 
 fn collect(value: &Typed, rows: &mut dyn Rows) -> Result<Typed> {
+    value.ty.check_element()?;
     rows.aggregate(array_agg_udaf(), vec![value.clone()], value.ty.clone().array())
 }
 

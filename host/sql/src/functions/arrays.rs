@@ -63,6 +63,7 @@ pub fn construct(mut elements: Vec<Typed>) -> Result<Typed> {
     if matches!(ty, Array(_)) {
         return Err(unsupported("an array of several dimensions"));
     }
+    ty.check_element()?;
     apply_to_nulls("array", elements, ty.array(), |values| Ok(values.to_vec().into()))
 }
 

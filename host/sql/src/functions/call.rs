@@ -59,10 +59,8 @@ impl Call<'_> {
             }
             _ => format!("function {name}({})", types.join(", ")),
         };
-        if self.arguments.iter().any(|it| matches!(it.ty, Type::Opaque(_))) {
-            return invalid(format!(
-                "there is no {signature}; cast the value first, as in x::text"
-            ));
+        if let Some(opaque) = self.arguments.iter().find(|it| matches!(it.ty, Type::Opaque(_))) {
+            return opaque.ty.needs_cast(format_args!("there is no {signature}"));
         }
         invalid(format!(
             "there is no {signature}; see the names and types in docs/reference/sql-functions.md"

@@ -17,9 +17,15 @@ impl Typed {
         let from = self.ty.clone();
         match (&from, to) {
             _ if from == *to => return Ok(self),
+            // Only PostgreSQL knows the text that such a constant would have.
+            (_, to) if is_opaque(to) && !self.value().is_some_and(|value| value.is_null()) => {
+                return Err(to.element().needs_cast("cannot be compared or mixed with a constant"));
+            }
+            (Type::Opaque(_), _) if *to != Type::Text && !is_castable(&from, to) => {
+                return Err(from.needs_cast(format_args!("cannot be cast to {to}")));
+            }
             // These have the same representation.
-            (Type::Unknown | Type::Json | Type::Opaque(_), Type::Text)
-            | (Type::Text, Type::Opaque(_))
+            (Type::Unknown | Type::Json, Type::Text)
             | (Type::Integer, Type::BigInt)
             | (Type::Real, Type::Double)
             | (Type::Date | Type::Timestamp | Type::TimestampTz, Type::Timestamp)
@@ -109,9 +115,15 @@ pub fn check_printable(ty: &Type) -> Result<()> {
     }
 }
 
+fn is_opaque(ty: &Type) -> bool {
+    matches!(ty.element(), Type::Opaque(_))
+}
+
 fn is_castable(from: &Type, to: &Type) -> bool {
     match (from, to) {
-        (Type::Unknown | Type::Text | Type::Opaque(_), _) => true,
+        (Type::Unknown | Type::Text, _) => true,
+        (Type::Opaque(_), Type::Numeric(_)) => from.original() == Some(NUMERIC),
+        (Type::Opaque(_), _) => from.original().as_ref() == Some(to),
         (Type::Array(from), Type::Array(to)) if **to == Type::Text => check_printable(from).is_ok(),
         (Type::Array(from), Type::Array(to)) => is_castable(from, to),
         (Type::Boolean, Type::Integer) | (Type::Integer | Type::BigInt, Type::Boolean) => true,
@@ -125,6 +137,12 @@ fn is_castable(from: &Type, to: &Type) -> bool {
 fn convert(datum: &Datum, from: &Type, to: &Type) -> Result<Datum> {
     Ok(match (datum, from, to) {
         (Datum::Null, ..) => Datum::Null,
+        // PostgreSQL omits the netmask of a single host when it prints it, but not in this cast.
+        (Datum::Text(text), Type::Opaque(name), Type::Text)
+            if &**name == "inet" && !text.contains('/') =>
+        {
+            format!("{text}/{}", if text.contains(':') { 128 } else { 32 }).into()
+        }
         (_, _, Type::Text) => print::text(datum, from).into(),
         (Datum::Text(text), Type::Json, _) if to.is_integer() => {
             convert(&parse(text, &NUMERIC)?, &NUMERIC, to)?

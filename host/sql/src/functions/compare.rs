@@ -20,11 +20,7 @@ impl Typed {
                 Err(invalid("an array of json cannot be compared"))
             }
             ty if matches!(ty.element(), Type::Opaque(_)) => {
-                let ty = ty.element();
-                Err(invalid(format!(
-                    "values of type {ty} cannot be compared, sorted or grouped; cast them first, \
-                     as in x::text, which compares their bytes"
-                )))
+                Err(ty.element().needs_cast("cannot be compared, sorted or grouped"))
             }
             Type::Interval => apply("length", vec![self], Type::Numeric(0), |values| {
                 Ok(Numeric::new(values[0].interval().length(), 0).into())

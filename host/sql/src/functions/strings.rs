@@ -17,7 +17,9 @@ pub(super) fn bind(call: &Call<'_>) -> Option<Result<Typed>> {
                 Ok([values[0].bytes(), values[1].bytes()].concat().into())
             })
         }
-        ("||", [Type::Json, _] | [_, Type::Json]) => Err(call.undefined()),
+        ("||", [Type::Json | Type::Opaque(_), _] | [_, Type::Json | Type::Opaque(_)]) => {
+            Err(call.undefined())
+        }
         ("||", [Text | Unknown, _] | [_, Text | Unknown]) => append(call),
         ("concat", [_, ..]) | ("concat_ws", [Text | Unknown, _, ..]) => concat(call),
         ("length" | "octet_length", [Bytea]) => {

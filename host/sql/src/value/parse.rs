@@ -27,7 +27,7 @@ static TIMESTAMP: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 static CLOCK: LazyLock<Regex> = LazyLock::new(|| {
-    pattern(r"^([0-9]{1,9}) : ([0-5]?[0-9]) (?: : ([0-5]?[0-9] (?: \.[0-9]+)?))?$")
+    pattern(r"^([0-9]{1,10}) : ([0-5]?[0-9]) (?: : ([0-5]?[0-9] (?: \.[0-9]+)?))?$")
 });
 
 /// A number with its unit, or a time of day, at the start of an interval.
@@ -146,7 +146,7 @@ fn clock(text: &str) -> Option<i64> {
     let parts = CLOCK.captures(text)?;
     let seconds: f64 = parts.get(3).map_or(Ok(0.0), |seconds| seconds.as_str().parse()).ok()?;
     let minutes = parts[1].parse::<i64>().ok()? * 60 + parts[2].parse::<i64>().ok()?;
-    Some(minutes * MINUTE + (seconds * SECOND as f64).round_ties_even() as i64)
+    minutes.checked_mul(MINUTE)?.checked_add((seconds * SECOND as f64).round_ties_even() as i64)
 }
 
 fn interval(text: &str) -> Option<Interval> {
@@ -158,15 +158,17 @@ fn interval(text: &str) -> Option<Interval> {
     loop {
         let parts = QUANTITY.captures(rest)?;
         rest = &rest[parts[0].len()..];
+        let sign = if &parts["sign"] == "-" { -1 } else { 1 };
         let part = match parts.name("time") {
-            Some(time) => Interval { micros: clock(time.as_str())?, ..Interval::default() },
+            Some(time) => Interval { micros: sign * clock(time.as_str())?, ..Interval::default() },
             None if parts["unit"].is_empty() => {
                 let unit = if rest.contains(':') { "day" } else { "second" };
-                (rest.is_empty() || unit == "day").then(|| quantity(&parts["count"], unit))??
+                (rest.is_empty() || unit == "day")
+                    .then(|| quantity(sign, &parts["count"], unit))??
             }
-            None => quantity(&parts["count"], &parts["unit"])?,
+            None => quantity(sign, &parts["count"], &parts["unit"])?,
         };
-        total = total.add(if &parts["sign"] == "-" { part.negate().ok()? } else { part }).ok()?;
+        total = total.add(part).ok()?;
         if rest.is_empty() {
             return Some(total);
         }
@@ -175,7 +177,7 @@ fn interval(text: &str) -> Option<Interval> {
 
 /// Returns a number of a unit. A fraction is carried to the smaller units, but no further than to
 /// months for years.
-fn quantity(count: &str, unit: &str) -> Option<Interval> {
+fn quantity(sign: i64, count: &str, unit: &str) -> Option<Interval> {
     let (_, sizes) = UNITS.iter().find(|(names, _)| names.split(' ').any(|name| name == unit))?;
     let (whole, fraction) = count.split_once('.').unwrap_or((count, "0"));
     let whole: i128 = whole.parse().ok()?;
@@ -188,7 +190,8 @@ fn quantity(count: &str, unit: &str) -> Option<Interval> {
         days += more_days as i128;
         micros += (more_days.fract() * DAY as f64 + fraction * sizes[2] as f64).round() as i128;
     }
-    Interval::new(months, days, micros).ok()
+    let sign = i128::from(sign);
+    Interval::new(sign * months, sign * days, sign * micros).ok()
 }
 
 fn pattern(text: &str) -> Regex {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use aspen_tables::types::{Cases, Type as FieldType};
 use datafusion::arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType};
+use datafusion::error::DataFusionError;
 
 use super::numeric::SCALE_MAX;
 use crate::error::{Result, invalid};
@@ -32,8 +33,8 @@ pub enum Type {
     Interval,
     Uuid,
     Json,
-    /// The text of a value whose type has this name and is not implemented, such as `inet`. It can
-    /// be printed and cast. It cannot be compared, because its order may not be that of its text.
+    /// The text of a value whose type has this name, such as `inet`. It can only be printed, and
+    /// cast to text or to its [original](Type::original) type.
     Opaque(Arc<str>),
     Enum(Arc<Cases>),
     Array(Box<Type>),
@@ -71,16 +72,64 @@ impl Type {
         }
     }
 
+    /// Returns the type with an internal name; see [`type_name`].
+    pub fn named(name: &str) -> Option<Type> {
+        Some(match name {
+            "bool" => Self::Boolean,
+            "int2" | "int4" => Self::Integer,
+            "int8" => Self::BigInt,
+            "numeric" => NUMERIC,
+            "float4" => Self::Real,
+            "float8" => Self::Double,
+            "text" | "varchar" => Self::Text,
+            "bytea" => Self::Bytea,
+            "date" => Self::Date,
+            "time" => Self::Time,
+            "timestamp" => Self::Timestamp,
+            "timestamptz" => Self::TimestampTz,
+            "interval" => Self::Interval,
+            "uuid" => Self::Uuid,
+            "json" | "jsonb" => Self::Json,
+            _ => return None,
+        })
+    }
+
     /// Returns the type that a field of this type has if it declares the SQL type `name`.
     pub fn declared(&self, name: &str) -> Type {
-        match (self, name) {
-            (Self::Text, "text") | (Self::TimestampTz, "timestamptz") => self.clone(),
-            (Self::Text, "time") => Self::Time,
-            (Self::Text, "interval") => Self::Interval,
-            (Self::Text, "json" | "jsonb") => Self::Json,
-            (Self::TimestampTz, _) => Self::Timestamp,
+        let named = Type::named(&type_name(name)).filter(|_| !name.ends_with(']'));
+        match (self, named) {
             (Self::Array(element), _) => element.declared(name).array(),
+            (Self::TimestampTz, Some(ty))
+            | (_, Some(ty @ (Self::Text | Self::Time | Self::Interval | Self::Json))) => ty,
+            // A date or a number is stored as a string only if some values, such as `infinity`, do
+            // not fit its type. Reading those must not fail.
             _ => Self::Opaque(name.into()),
+        }
+    }
+
+    /// Returns the type after which an opaque type is named, if that is implemented.
+    pub fn original(&self) -> Option<Type> {
+        let Self::Opaque(name) = self else { return None };
+        let ty = Type::named(&type_name(name))?;
+        Some(if name.ends_with(']') { ty.array() } else { ty })
+    }
+
+    /// Returns the error for an operation that this opaque type does not have.
+    pub fn needs_cast(&self, operation: impl Display) -> DataFusionError {
+        let remedy = match self.original() {
+            Some(ty) => format!("cast it to {ty} in the rows whose values are valid for that type"),
+            None => "cast it to text, which compares by its bytes".into(),
+        };
+        invalid(format!("a value of type {self} is stored as text, and {operation}; {remedy}"))
+    }
+
+    /// Fails if an array of this type would have several dimensions.
+    pub fn check_element(&self) -> Result<()> {
+        match self {
+            Self::Opaque(name) if name.ends_with(']') => {
+                Err(self.needs_cast("cannot be an element of an array"))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -163,6 +212,27 @@ impl Type {
             _ => return None,
         })
     }
+}
+
+/// Returns PostgreSQL's internal name of a type, without its modifiers.
+pub fn type_name(written: &str) -> String {
+    let written = written.to_ascii_lowercase();
+    let name = written.split(['(', '[']).next().unwrap_or_default();
+    let internal = match name.trim_start_matches("pg_catalog.") {
+        "smallint" => "int2",
+        "int" | "integer" => "int4",
+        "bigint" => "int8",
+        "real" => "float4",
+        "float" | "double precision" => "float8",
+        "dec" | "decimal" => "numeric",
+        "boolean" => "bool",
+        "character varying" => "varchar",
+        "timestamp without time zone" => "timestamp",
+        "timestamp with time zone" => "timestamptz",
+        "time without time zone" => "time",
+        other => other,
+    };
+    internal.into()
 }
 
 #[derive(PartialEq)]

@@ -163,7 +163,8 @@ fn assert_original_types(node: &Node) {
         ("select count(distinct lasts), max(starts + lasts) from shift", "2,14:30:00"),
         ("select lasts from shift where id = 3 group by id", "48:00:00"),
         ("select notes->'a'->>0 from shift where id = 1", "1"),
-        ("select id from shift where terminal::text like '10.0.0.9%'", "1"),
+        ("select id from shift where terminal::text = '10.0.0.9/32'", "1"),
+        ("select (breaks::time[])[1], flags from shift where id = 1", "12:00:00,1010"),
         ("select terminal, planned from shift where id = 1", "10.0.0.9,2030-01-31 08:00:00"),
         ("select revised[1] from shift where id = 1", "2030-01-01 00:00:00"),
         ("select id from shift where planned = '2030-01-31 08:00+05'", "1"),
@@ -177,12 +178,28 @@ fn assert_original_types(node: &Node) {
     }
     for (sql, words) in [
         ("select id from shift where notes = '{\"a\":[1]}'", "json cannot be compared"),
-        ("select id from shift order by terminal", "type inet cannot be compared"),
-        ("select max(terminal) from shift", "cast the value first"),
-        ("select name from city where founded < '1700-1-1'", "type date cannot be compared"),
+        ("select id from shift order by terminal", "cannot be compared"),
+        ("select max(terminal) from shift", "cast it to text"),
+        ("select coalesce(terminal, '1.1.1.1/32') from shift", "mixed with a constant"),
+        ("select breaks || '{13:00}' from shift", "cast it to time[]"),
+        ("select array_agg(breaks) from shift", "an element of an array"),
+        ("select flags::int from shift", "cannot be cast to integer"),
+        ("select id from shift where overtime is null", "cannot be tested for null"),
+        ("select name from city where founded < '1700-1-1'", "cast it to date"),
     ] {
         fails(node, sql, 2, words);
     }
+
+    // The longest intervals can be read, and an invalid time is reported with its column.
+    let import = |csv: &str| {
+        let file = write(node, "rows.csv", csv);
+        assert_eq!(node.run(&["table", "import", "shift", &file]).0, 0);
+    };
+    import("id,lasts\n4,2562047788:00:54.775807\n5,-2147483648 days");
+    let longest = rows(node, "select lasts from shift where id > 3 order by lasts");
+    assert_eq!(longest, "-2147483648 days 2562047788:00:54.775807");
+    import("id,starts\n6,lunch");
+    fails(node, "select max(starts) from shift", 2, "shift.starts holds \"lunch\"");
 }
 
 #[test]

@@ -61,6 +61,7 @@ CREATE TABLE vec (name text PRIMARY KEY, mro integer);
 INSERT INTO vec VALUES ('{a}', 1);
 
 -- Types that Aspen lacks, with values whose text sorts in another order.
+CREATE TYPE public."time" AS (hours integer, note text);
 CREATE TABLE shift (
     id integer PRIMARY KEY,
     starts time(3),
@@ -68,13 +69,17 @@ CREATE TABLE shift (
     notes jsonb,
     terminal inet,
     planned timestamp,
-    revised timestamp[]
+    revised timestamp[],
+    breaks time[],
+    overtime public."time",
+    flags bit(4)
 );
 CREATE INDEX ON shift (lasts);
 INSERT INTO shift VALUES
     (1, '9:00', '10 days', '{"a":[1]}', '10.0.0.9', '2030-01-31 08:00', '{"2030-01-01"}'),
     (2, '14:30', '2 days', '"b"', '10.0.0.10', '2030-07-31 08:00', '{}'),
     (3, NULL, '48 hours', NULL, NULL, NULL, NULL);
+UPDATE shift SET breaks = '{12:00}', overtime = '(,)', flags = '1010' WHERE id = 1;
 
 CREATE SCHEMA archive;
 CREATE TABLE archive.film (id uuid PRIMARY KEY);
