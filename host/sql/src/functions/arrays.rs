@@ -114,6 +114,9 @@ fn satisfies(operator: Operator, order: Ordering) -> bool {
 
 /// Converts an array and a value to the same type of element.
 fn with_element(array: Typed, value: Typed) -> Result<[Typed; 2]> {
+    if matches!(array.ty, Type::Opaque(_)) {
+        return Err(array.ty.needs_cast("has no elements"));
+    }
     let Array(element) = &array.ty else {
         return Err(invalid(format!("expected an array, found type {}", array.ty)));
     };

@@ -11,7 +11,7 @@ use datafusion::arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType};
 use datafusion::error::DataFusionError;
 
 use super::numeric::SCALE_MAX;
-use crate::error::{Result, invalid};
+use crate::error::{Result, invalid, unsupported};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Type {
@@ -116,9 +116,14 @@ impl Type {
 
     /// Returns the error for an operation that this opaque type does not have.
     pub fn needs_cast(&self, operation: impl Display) -> DataFusionError {
+        let name = self.to_string();
         let remedy = match self.original() {
-            Some(ty) => format!("cast it to {ty} in the rows whose values are valid for that type"),
-            None => "cast it to text, which compares by its bytes".into(),
+            Some(ty) => {
+                &format!("cast it to {ty} in the rows whose values are valid for that type")
+            }
+            None if name == "inet" => "cast it to text, which has the netmask, as in '10.0.0.1/32'",
+            None if name.ends_with("citext") => "use lower(x::text), which ignores case",
+            None => "a cast to text gives its printed form, which may compare differently",
         };
         invalid(format!("a value of type {self} is stored as text, and {operation}; {remedy}"))
     }
@@ -127,7 +132,7 @@ impl Type {
     pub fn check_element(&self) -> Result<()> {
         match self {
             Self::Opaque(name) if name.ends_with(']') => {
-                Err(self.needs_cast("cannot be an element of an array"))
+                Err(unsupported("an array of several dimensions"))
             }
             _ => Ok(()),
         }
