@@ -248,8 +248,9 @@ impl Descriptor {
             next.indexes.clear();
         }
         for new in &declared.fields {
-            match new.position_in(&self.fields).filter(|_| !migrates) {
+            match new.position_in(&self.fields) {
                 None => next.fields.push(registered(new)),
+                Some(at) if migrates => next.fields.push(migrated(&self.fields[at], new)),
                 Some(at) => merge(&mut next.fields[at], new),
             }
         }
@@ -436,6 +437,16 @@ fn registered(declared: &Field) -> Field {
     Field { widened_from: vec![], ..declared.clone() }
 }
 
+/// Returns a field of the next version. Like [`merge`], it keeps an omitted SQL type, unless the
+/// values change to another type.
+fn migrated(old: &Field, declared: &Field) -> Field {
+    let mut field = registered(declared);
+    if field.sql_type.is_none() && (field.ty.covers(&old.ty) || old.ty.covers(&field.ty)) {
+        field.sql_type.clone_from(&old.sql_type);
+    }
+    field
+}
+
 /// Renames and widens a registered field as declared.
 fn merge(field: &mut Field, declared: &Field) {
     if declared.renamed_from.contains(&field.name) {
@@ -538,6 +549,27 @@ mod tests {
         let Plan { changes, target } = plan(Some(&table), &declared(Some("text"))).unwrap();
         assert_eq!(changes[0].to_string(), "set the SQL type of at to text");
         assert_eq!(target.unwrap().fields[1].sql_type.as_deref(), Some("text"));
+    }
+
+    #[test]
+    fn migration_keeps_an_omitted_sql_type_unless_the_field_changes_its_type() {
+        let old = with_sql_type(json!({"option": "string"}), Some("time")).unwrap();
+        for (ty, declared, expected) in [
+            (json!({"option": "string"}), None, Some("time")),
+            (json!("string"), None, Some("time")),
+            (json!("string"), Some("text"), Some("text")),
+            (json!("timestamp"), None, None),
+            (json!({"list": "string"}), None, None),
+        ] {
+            let mut next = with_sql_type(ty, declared).unwrap();
+            next.version = 2;
+            next.previous =
+                Some(Previous { fields: old.fields.clone(), export: MIGRATION_EXPORT.into() });
+            next.fields[1].name = "starts".into();
+            next.fields[1].renamed_from.push("at".into());
+            let table = register(&Descriptor::new(&old, 1), &next);
+            assert_eq!(table.fields[1].sql_type.as_deref(), expected, "{}", table.fields[1]);
+        }
     }
 
     #[test]
