@@ -17,7 +17,7 @@ impl Typed {
         let from = self.ty.clone();
         match (&from, to) {
             _ if from == *to => return Ok(self),
-            // Only PostgreSQL knows the text that such a constant would have.
+            // A constant cannot be converted to the printed form of an opaque type.
             (_, to) if is_opaque(to) && !self.value().is_some_and(|value| value.is_null()) => {
                 return Err(to.element().needs_cast("cannot be compared or mixed with a constant"));
             }

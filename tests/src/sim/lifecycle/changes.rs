@@ -191,7 +191,12 @@ where
 }
 
 fn table_component(replicated: bool, version: u32, indexes: &[&str]) -> Bytes {
-    component(&Schema { replicated, ..labeled_schema(version, indexes) })
+    let mut schema = Schema { replicated, ..labeled_schema(version, indexes) };
+    // Later versions omit the SQL type of the color, and the table must keep it.
+    if version == 1 {
+        schema.fields[2].sql_type = Some("citext".into());
+    }
+    component(&schema)
 }
 
 async fn set_quota(client: &Client, model: &Model, keys: Option<u64>) -> Result<(), Error> {

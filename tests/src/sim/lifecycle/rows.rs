@@ -72,6 +72,7 @@ impl Rows<'_> {
 
     async fn import(&self, id: u32) -> Result<(), Error> {
         let table = self.client.tables().describe(ITEM).await?;
+        assert_eq!(table.fields[2].sql_type.as_deref(), Some("citext"), "the SQL type is lost");
         let row = self.new_row(id);
         let value = Some(format!("{row:?}"));
         let fields = table.fields.iter().map(|field| field.name.clone()).zip(row).collect();
